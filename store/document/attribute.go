@@ -27,8 +27,8 @@ func ParseAttributePointer(text string) (Pointer, bool) {
 // IsAttribute reports whether p is the result of [AttributePointer].
 func (p Pointer) IsAttribute() bool { return p.text != "" && p.text[0] != '/' }
 
-// AttributeTerm returns the term of the attribute p, or "" if d lacks it. A number sorts by its
-// value, and a binary value like the string of its bytes.
+// AttributeTerm returns the term of the attribute p, or "" if it is missing or empty. A number
+// sorts by its value, and a binary value like the string of its bytes.
 func (d Document) AttributeTerm(p Pointer) Term {
 	typed := child(d, p.names[0])
 	if typed == nil {
@@ -36,7 +36,7 @@ func (d Document) AttributeTerm(p Pointer) Term {
 	}
 
 	quoted := child(typed, p.names[1])
-	if quoted == nil || quoted[0] != '"' {
+	if quoted == nil || quoted[0] != '"' || quoted[1] == '"' {
 		return ""
 	}
 

@@ -19,11 +19,12 @@ func TestAttributePointersRoundTrip(t *testing.T) {
 
 func TestAttributeTermNeedsTheNameAndTheType(t *testing.T) {
 	item, _ := Parse([]byte(`{"s":{"S":"a\u0000\""}, "n": {"S":null, "N":"+1.50e1"}, "b":{"B":"AP8="},
-		"a/*":{"S":"odd"}, "0":{"S":""}, "set":{"SS":["a"]}, "map":{"M":{"S":{"S":"inner"}}}}`))
+		"a/*":{"S":"odd"}, "0":{"S":"0"}, "empty":{"S":""},
+		"set":{"SS":["a"]}, "map":{"M":{"S":{"S":"inner"}}}}`))
 
 	for pointer, want := range map[string]Term{
 		"S:s": StringTerm("a\x00\""), "N:n": NumberTerm("15"), "B:b": StringTerm("\x00\xff"),
-		"S:a/*": StringTerm("odd"), "S:0": StringTerm(""),
+		"S:a/*": StringTerm("odd"), "S:0": StringTerm("0"), "S:empty": "",
 		"N:s": "", "S:n": "", "S:b": "", "S:set": "", "S:map": "", "S:absent": "",
 	} {
 		p, _ := ParseAttributePointer(pointer)

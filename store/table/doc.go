@@ -20,13 +20,19 @@ import "fmt"
 
 // An InvalidError describes input that DynamoDB rejects with a ValidationException. Programs match
 // the beginnings of some messages, so those follow DynamoDB's.
-type InvalidError struct{ Message string }
+type InvalidError struct {
+	Message string
+	// IsKeyMismatch is true if an attribute of a key is missing or has the wrong type.
+	IsKeyMismatch bool
+}
 
 // Error implements error.
 func (e *InvalidError) Error() string { return e.Message }
 
 // Invalidf returns an [*InvalidError].
-func Invalidf(format string, args ...any) error { return &InvalidError{fmt.Sprintf(format, args...)} }
+func Invalidf(format string, args ...any) error {
+	return &InvalidError{Message: fmt.Sprintf(format, args...)}
+}
 
 // BadParameterf is like [Invalidf], and adds the words with which most messages begin.
 func BadParameterf(format string, args ...any) error {

@@ -47,12 +47,12 @@ func (a KeyAttribute) Check(v Value) error {
 	switch isOwn := a.Index == ""; {
 	case !v.Exists() && !isOwn:
 	case !v.Exists():
-		return BadParameterf("Missing the key %s in the item", a.Name)
+		return mismatch(BadParameterf("Missing the key %s in the item", a.Name))
 	case v.Type != a.Type && isOwn:
-		return BadParameterf("Type mismatch for key %s expected: %s actual: %s", a.Name, a.Type, v.Type)
+		return mismatch(BadParameterf("Type mismatch for key %s expected: %s actual: %s", a.Name, a.Type, v.Type))
 	case v.Type != a.Type:
-		return BadParameterf("Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s",
-			a.Name, a.Type, v.Type, a.Index)
+		return mismatch(BadParameterf("Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s",
+			a.Name, a.Type, v.Type, a.Index))
 	case v.Text == "" && isOwn:
 		return Invalidf(notValid+"The AttributeValue for a key attribute cannot contain an empty %s value. Key: %s",
 			kind, a.Name)
@@ -93,10 +93,16 @@ func (k Key) Check(item Item) error {
 	return nil
 }
 
-// Covers reports whether item has all attributes of k, with their types. An index holds exactly
-// those items.
+// Covers reports whether item has all attributes of k, with their types.
 func (k Key) Covers(item Item) bool {
 	return !slices.ContainsFunc(k.Attributes, func(a KeyAttribute) bool { return item[a.Name].Type != a.Type })
+}
+
+// Admits reports whether an index with the key k holds a stored item. An item that is older than
+// the index can have a key attribute that is empty or too long.
+func (k Key) Admits(stored []byte) bool {
+	item, _ := ParseItem(stored) // A stored item is valid.
+	return k.Covers(item) && k.Check(item) == nil
 }
 
 // Fields returns the fields of the secondary index that has the key k.
@@ -108,7 +114,9 @@ func (k Key) Fields() (fields []document.Pointer) {
 }
 
 // ErrKeyMismatch means that the key of a request has other attributes than the table's key.
-var ErrKeyMismatch = Invalidf("The provided key element does not match the schema")
+var ErrKeyMismatch = mismatch(Invalidf("The provided key element does not match the schema"))
+
+func mismatch(err error) error { return &InvalidError{Message: err.Error(), IsKeyMismatch: true} }
 
 // KeyOf returns the bucket's key for a request's key, which must have only the key attributes.
 func (s *Schema) KeyOf(key Item) (string, error) {

@@ -90,10 +90,11 @@ func Sum(a, b Value, subtracts bool) (Value, error) {
 	return numberOf(sum)
 }
 
-// numberSize counts one byte for two significant digits, one more, and one for a minus sign.
+// numberSize counts one byte for two significant digits on the same side of the point, one more,
+// and one for a minus sign.
 func numberSize(text string) int {
-	digits := strings.Trim(text, "-0.")
-	return (len(digits)-strings.Count(digits, ".")+1)/2 + 1 + strings.Count(text[:1], "-")
+	whole, fraction, _ := strings.Cut(strings.Trim(text, "-0."), ".")
+	return (len(whole)+1)/2 + (len(fraction)+1)/2 + 1 + strings.Count(text[:1], "-")
 }
 
 // sortableNumber returns a text whose bytes sort as the numbers do. It has a letter for the sign,

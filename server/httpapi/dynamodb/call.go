@@ -137,8 +137,28 @@ func (c *call) receive() error {
 
 var decodeOptions = json.JoinOptions(table.JSONOptions, json.RejectUnknownMembers(true))
 
+// maxDecodedValues exceeds the number of parameters in any valid request, where an item counts as
+// one. A value of a few bytes can take a hundred once it is decoded.
+const maxDecodedValues = 1 << 18
+
+// limitValues returns the option that stops a decoder at maxDecodedValues.
+func limitValues() json.Options {
+	n := 0
+	return json.WithUnmarshalers(json.UnmarshalFromFunc(func(*jsontext.Decoder, any) error {
+		if n++; n > maxDecodedValues {
+			return table.Invalidf("The request has over %d parameters and elements", maxDecodedValues)
+		}
+		return errors.ErrUnsupported // The value is decoded as usual.
+	}))
+}
+
 func (c *call) decode(request any) error {
-	err := json.Unmarshal(c.body, request, decodeOptions)
+	options := decodeOptions
+	if len(c.body) > 2*maxDecodedValues {
+		options = json.JoinOptions(options, limitValues())
+	}
+
+	err := json.Unmarshal(c.body, request, options)
 	semantic, isSemantic := errors.AsType[*json.SemanticError](err)
 	invalid, isInvalid := errors.AsType[*table.InvalidError](err)
 

@@ -144,12 +144,6 @@ func (c *call) serveWrite(r *singleWrite, kind expression.Kind, item table.Item,
 		return nil, err
 	}
 
-	// Unlike an expression, the older parameter creates no item if it only deletes.
-	adds := func(a expression.Action) bool { return a.Verb == expression.Set || a.Verb == expression.Add }
-	if len(u.AttributeUpdates) > 0 && !slices.ContainsFunc(w.Update, adds) {
-		w.Item = nil
-	}
-
 	attributes, err := c.writeItem(w)
 	return struct {
 		Attributes            rawItem            `json:",omitzero"`

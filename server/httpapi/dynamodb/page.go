@@ -53,6 +53,20 @@ func (r *read) prefix() string {
 	return prefix
 }
 
+// endsAt reports whether the key condition of a table's query allows no key after the given one.
+func (r *read) endsAt(key table.Item) bool {
+	attributes := r.table.Key.Attributes
+	if r.index != nil || len(r.keys.Equal) == len(attributes) {
+		return r.index == nil
+	}
+
+	low, end, _ := r.keys.Ends()
+	if r.isReverse {
+		end = low
+	}
+	return end.Equal(key[attributes[len(attributes)-1].Name])
+}
+
 // A source returns up to limit further items of a read. It may return none although more follow.
 type source func(ctx context.Context, limit int) (listing.Page, error)
 
@@ -159,7 +173,7 @@ func (c *call) fill(p *page, r *read) error {
 
 		for _, e := range entries {
 			last = storedIn(e.Object)
-			if err := p.add(r, last, c.capacity.isWanted); err != nil || p.isFull() {
+			if err := p.add(r, last, c.capacity.isWanted); err != nil || p.isFull() || time.Now().After(c.deadline) {
 				p.last = last
 				return err
 			}

@@ -126,6 +126,17 @@ func (r *read) checkProjected(paths []expression.Path) error {
 	return nil
 }
 
+// checkFilterProjected rejects a filter on an attribute that the index of r does not hold.
+func (r *read) checkFilterProjected(filter *expression.Node) error {
+	for n := range filter.All() {
+		if n.Path != nil && r.index != nil && !r.index.Projects(n.Path[0].Name) {
+			return table.BadParameterf("Secondary index %s does not project one or more filter attributes: [%s]",
+				r.index.Name, n.Path[0].Name)
+		}
+	}
+	return nil
+}
+
 // prepare returns the empty page and the read of a request.
 func (r *pageRequest) prepare(c *call, olderFilter map[string]expression.Comparison) (*page, *read, error) {
 	filter, projection, err := r.compile(olderFilter)
@@ -162,12 +173,17 @@ func (c *call) respondWithPage(p *page, r *read) (any, error) {
 		p.items = []rawItem{}
 	}
 
+	lastKey := p.lastKey(r)
+	if r.endsAt(lastKey) {
+		lastKey = nil
+	}
+
 	return struct {
 		Items               []rawItem `json:",omitzero"`
 		Count, ScannedCount int
 		LastEvaluatedKey    table.Item        `json:",omitzero"`
 		ConsumedCapacity    *consumedCapacity `json:",omitempty"`
-	}{p.items, p.numMatched, p.numScanned, p.lastKey(r), c.capacity.only()}, nil
+	}{p.items, p.numMatched, p.numScanned, lastKey, c.capacity.only()}, nil
 }
 
 func (c *call) query(r *queryRequest) (any, error) {
@@ -209,6 +225,12 @@ func (c *call) query(r *queryRequest) (any, error) {
 		if n.Path != nil && rd.key().Has(n.Path[0].Name) {
 			return nil, table.Invalidf("Filter Expression can only contain non-primary key attributes: "+
 				"Primary key attribute: %s", n.Path[0].Name)
+		}
+	}
+
+	if rd.index != nil && !rd.index.IsLocal {
+		if err := rd.checkFilterProjected(p.filter); err != nil {
+			return nil, err
 		}
 	}
 

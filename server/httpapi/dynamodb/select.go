@@ -144,6 +144,7 @@ func columnsOf(s *partiql.Statement) func(table.Item) table.Item {
 
 // A nextToken is the place at which a SELECT continues.
 type nextToken struct {
+	Index string `json:",omitempty"`
 	Plan  int
 	After table.Item `json:",omitzero"`
 }
@@ -153,13 +154,13 @@ func (t nextToken) encode() string {
 	return base64.StdEncoding.EncodeToString(text)
 }
 
-func parseNextToken(text string, numPlans int) (t nextToken, _ error) {
+func parseNextToken(text, index string, numPlans int) (t nextToken, _ error) {
 	if text == "" {
-		return t, nil
+		return nextToken{Index: index}, nil
 	}
 
 	decoded := base64.NewDecoder(base64.StdEncoding, strings.NewReader(text))
-	if json.UnmarshalRead(decoded, &t) != nil || t.Plan < 0 || t.Plan >= numPlans {
+	if json.UnmarshalRead(decoded, &t) != nil || t.Index != index || t.Plan < 0 || t.Plan >= numPlans {
 		return t, table.Invalidf("Invalid NextToken: It does not belong to this statement")
 	}
 	return t, nil
@@ -178,17 +179,20 @@ func (c *call) runSelect(r *executeRequest, s *partiql.Statement) (response stat
 	if err == nil {
 		err = rd.checkProjected(s.Columns)
 	}
+	if err == nil && len(plans[0].Equal) > 0 {
+		err = rd.checkFilterProjected(s.Where)
+	}
 	if err != nil {
 		return response, err
 	}
 
-	at, err := parseNextToken(r.NextToken, len(plans))
+	at, err := parseNextToken(r.NextToken, s.Index, len(plans))
 	p := &page{filter: s.Where, project: columnsOf(s)}
 	if r.Limit != nil {
 		p.limit = *r.Limit
 	}
 
-	for ; err == nil && at.Plan < len(plans); at = (nextToken{Plan: at.Plan + 1}) {
+	for ; err == nil && at.Plan < len(plans); at = (nextToken{Index: s.Index, Plan: at.Plan + 1}) {
 		rd.keys, rd.after = plans[at.Plan], at.After
 		if err = c.fill(p, rd); p.last != nil {
 			at.After = p.lastKey(rd)

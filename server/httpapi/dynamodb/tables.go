@@ -153,7 +153,7 @@ func checkIndexes(v *constraints, path string, indexes []table.IndexDefinition, 
 		v.length(path, "'[]'", min(len(indexes), 1), 1, 1)
 	}
 
-	for i, ix := range indexes {
+	for i, ix := range indexes[:min(len(indexes), table.MaxIndexes)] { // The definition rejects more.
 		member := fmt.Sprintf("%s.%d.member.", path, i+1)
 		v.name(member+"indexName", ix.IndexName, 3)
 		checkKeySchema(v, member+"keySchema", ix.KeySchema, maxKeyElements)
@@ -198,6 +198,10 @@ func (r *createTableRequest) check() error {
 	}
 	if v.name("tableName", nameIn(*r.TableName), 3); len(v) > 0 {
 		return v.err()
+	}
+
+	if s := r.StreamSpecification; s != nil && !s.StreamEnabled && s.StreamViewType != "" {
+		return table.BadParameterf("A StreamSpecification that disables the stream must have no StreamViewType")
 	}
 
 	r.settings.check(&v)

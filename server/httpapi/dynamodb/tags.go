@@ -1,7 +1,9 @@
 package dynamodb
 
 import (
+	"cmp"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -12,14 +14,17 @@ import (
 // The numbers of characters in a tag.
 const maxTagKeyLength, maxTagValueLength = 128, 256
 
+var tagCharacters = regexp.MustCompile(`^[\pL\pZ\pN\s+=._:/@-]*$`)
+
 type tag struct{ Key, Value string }
 
 func addTags(d *table.Definition, tags []tag) error {
 	for _, t := range tags {
 		if t.Key == "" || utf8.RuneCountInString(t.Key) > maxTagKeyLength || strings.HasPrefix(t.Key, "aws:") ||
-			utf8.RuneCountInString(t.Value) > maxTagValueLength {
-			return table.BadParameterf("The key of a tag must have 1 to %d characters and not begin with aws:, "+
-				"and its value can have %d", maxTagKeyLength, maxTagValueLength)
+			utf8.RuneCountInString(t.Value) > maxTagValueLength || !tagCharacters.MatchString(t.Key+t.Value) {
+			return table.BadParameterf("The key of a tag must have 1 to %d characters and not begin with aws:, and "+
+				"its value can have %d. Both take letters, numbers, spaces and + - = . _ : / @",
+				maxTagKeyLength, maxTagValueLength)
 		}
 
 		if d.Tags == nil {
@@ -49,7 +54,9 @@ type tagRequest struct {
 }
 
 func (c *call) tagResource(r *tagRequest) (any, error) {
-	if err := c.checkARN(r.ResourceArn); err != nil {
+	var v constraints
+	v.require("tags", r.Tags != nil)
+	if err := cmp.Or(c.checkARN(r.ResourceArn), v.err()); err != nil {
 		return nil, err
 	}
 	return struct{}{}, c.redefine(r.ResourceArn, func(d *table.Definition) error { return addTags(d, r.Tags) })

@@ -23,7 +23,10 @@ const (
 	maxTokenBytes       = 36
 )
 
-var errRepeatedItem = table.Invalidf("Transaction request cannot include multiple operations on one item")
+var (
+	errRepeatedItem  = table.Invalidf("Transaction request cannot include multiple operations on one item")
+	errItemsTooLarge = table.Invalidf("The items of the transaction exceed the limit of 4 MB")
+)
 
 // canceled returns the error of a transaction, given the error of each operation.
 func (c *call) canceled(errs []error) error {
@@ -48,7 +51,10 @@ func (c *call) canceled(errs []error) error {
 }
 
 // cancelsTransaction reports whether DynamoDB finds an error only while it executes a transaction.
-func cancelsTransaction(err error) bool { return err == table.ErrKeyMismatch }
+func cancelsTransaction(err error) bool {
+	invalid, ok := errors.AsType[*table.InvalidError](err)
+	return ok && invalid.IsKeyMismatch
+}
 
 type transactGetRequest struct {
 	TransactItems []struct {
@@ -116,7 +122,7 @@ func (c *call) readAtOnce(gets []get) (any, error) {
 	var size atomic.Int64
 	t := coordinator.Transaction{Hold: func(bytes int) error {
 		if size.Add(int64(bytes)) > maxBodyBytes { // The JSON of an item is larger than the item.
-			return table.Invalidf("The items of the transaction exceed the limit of 4 MB")
+			return errItemsTooLarge
 		}
 		return nil
 	}}
@@ -131,13 +137,35 @@ func (c *call) readAtOnce(gets []get) (any, error) {
 	defer cancel()
 
 	res, err := c.api.Groups.Transact(ctx, t)
+	if err == nil && exceedsTransactionBytes(res.Results) {
+		err = errItemsTooLarge
+	}
+
 	response := transactionResponse{Responses: make([]itemResponse, len(gets))}
 	for i := 0; i < len(gets) && err == nil; i++ {
-		response.Responses[i].Item, err = c.finishGet(&gets[i], res.Results[i].Get)
+		var item rawItem
+		if item, err = c.finishGet(&gets[i], res.Results[i].Get); string(item) != "{}" {
+			response.Responses[i].Item = item
+		}
 	}
 
 	response.ConsumedCapacity = c.capacity.byTable
 	return response, err
+}
+
+// exceedsTransactionBytes parses the items only if their JSON, which is larger, exceeds the limit.
+func exceedsTransactionBytes(results []coordinator.BatchResult) bool {
+	size := 0
+	for _, r := range results {
+		size += len(storedIn(r.Get.Object))
+	}
+
+	for i := 0; i < len(results) && size > maxTransactionBytes; i++ {
+		stored := storedIn(results[i].Get.Object)
+		item, _ := table.ParseItem(stored) // A stored item is valid.
+		size += item.Size() - len(stored)
+	}
+	return size > maxTransactionBytes
 }
 
 type transactWriteRequest struct {
@@ -300,15 +328,18 @@ func (c *call) newTransaction(writes []*write, token *string) (t coordinator.Tra
 }
 
 // bindToken gives t the token of its caller, and an ID that covers its operations. A token ends
-// with a rewind of its keys, and with the deletion of its first table.
+// with a rewind of its keys.
 func (c *call) bindToken(t *coordinator.Transaction, writes []*write, token string) {
-	parts := []string{"dynamodb", c.caller.User, token}
+	var salts []string
 	for _, w := range writes {
 		if salt := c.cluster.RewindSalt(w.table.Name, w.key, math.MaxInt64); salt != 0 {
-			parts = append(parts, strconv.FormatUint(salt, 16))
+			salts = append(salts, strconv.FormatUint(salt, 16))
 		}
 	}
-	t.Token = hashOf(append(parts, writes[0].table.Stored)...)
+
+	slices.Sort(salts)
+	parts := append([]string{"dynamodb", c.caller.User, token}, slices.Compact(salts)...)
+	t.Token = hashOf(parts...)
 
 	for _, w := range writes {
 		// These fields follow from the other parameters, and from indexes that may have been added.

@@ -107,7 +107,11 @@ func (r *updateTableRequest) applyTo(d *table.Definition) error {
 // replaceCapacity sets the parts of c that next has.
 func replaceCapacity(c *table.Capacity, next table.Capacity) {
 	c.ProvisionedThroughput = cmp.Or(next.ProvisionedThroughput, c.ProvisionedThroughput)
-	c.OnDemandThroughput = cmp.Or(next.OnDemandThroughput, c.OnDemandThroughput)
+	if old, limits := c.OnDemandThroughput, next.OnDemandThroughput; old != nil && limits != nil {
+		old.MaxReadRequestUnits = cmp.Or(limits.MaxReadRequestUnits, old.MaxReadRequestUnits)
+		old.MaxWriteRequestUnits = cmp.Or(limits.MaxWriteRequestUnits, old.MaxWriteRequestUnits)
+	}
+	c.OnDemandThroughput = cmp.Or(c.OnDemandThroughput, next.OnDemandThroughput)
 	c.WarmThroughput = cmp.Or(next.WarmThroughput, c.WarmThroughput)
 }
 

@@ -49,7 +49,7 @@ func (c *call) newWrite(t *target, change expression.Change, item table.Item) (w
 		return nil, err
 	}
 
-	if w.Kind == expression.PutItem || w.Kind == expression.UpdateItem {
+	if w.Kind == expression.PutItem || w.Kind == expression.UpdateItem && !w.Update.OnlyRemoves() {
 		w.Item = item.JSON()
 	}
 	if err := cmp.Or(table.CheckJSONSize(w.Item, int(t.MaxValueBytes)), w.checkUpdate()); err != nil {
@@ -62,7 +62,8 @@ func (c *call) newWrite(t *target, change expression.Change, item table.Item) (w
 	return w, c.authorize(t, w.key, writeRights[w.Kind])
 }
 
-// checkUpdate rejects an update of the table's key, and sets w.IndexKeys.
+// checkUpdate rejects an update of the table's key, or one that sets the key of an index to a
+// literal of its type that no key can have. It sets w.IndexKeys.
 func (w *write) checkUpdate() error {
 	for _, action := range w.Update {
 		if name := action.Path[0].Name; w.table.Key.Has(name) {
@@ -73,8 +74,16 @@ func (w *write) checkUpdate() error {
 	for _, ix := range w.table.Schema.Indexes {
 		for _, a := range ix.Key.Attributes {
 			changesKey := func(action expression.Action) bool { return action.Path[0].Name == a.Name }
-			if slices.ContainsFunc(w.Update, changesKey) {
-				w.IndexKeys = append(w.IndexKeys, a)
+			i := slices.IndexFunc(w.Update, changesKey)
+			if i < 0 {
+				continue
+			}
+
+			w.IndexKeys = append(w.IndexKeys, a)
+			if set := w.Update[i]; set.Verb == expression.Set && len(set.Path) == 1 && set.Operand.Value != nil {
+				if err := a.Check(*set.Operand.Value); err != nil && !cancelsTransaction(err) {
+					return err
+				}
 			}
 		}
 	}

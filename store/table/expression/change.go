@@ -245,9 +245,9 @@ func (c *Change) updatedAttributes(old, updated table.Item) []byte {
 	var selected table.Item
 	switch c.Returns {
 	case ReturnsUpdatedOld:
-		selected = c.Update.Paths(true).Of(old)
+		selected = c.Update.Paths().Of(old)
 	case ReturnsUpdatedNew:
-		selected = c.Update.Paths(false).Of(updated)
+		selected = c.Update.Paths().Of(updated)
 	}
 
 	if len(selected) == 0 {

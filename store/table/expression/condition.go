@@ -94,7 +94,12 @@ func areTexts(v, w table.Value) bool {
 func contains(v, w table.Value) bool {
 	switch {
 	case v.Type == table.List:
-		return slices.ContainsFunc(v.List, w.Equal)
+		for i := range v.List { // A list can be long, and Equal copies both values.
+			if e := &v.List[i]; e.Type == w.Type && e.Text == w.Text && e.Equal(w) {
+				return true
+			}
+		}
+		return false
 	case v.Type.IsSet():
 		_, isMember := slices.BinarySearch(v.Set, w.Text)
 		return isMember && w.Type == v.Type.Member()

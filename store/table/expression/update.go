@@ -41,19 +41,23 @@ func NewUpdate(actions []Action) (Update, error) {
 
 	u := Update(slices.Clone(actions))
 	slices.SortFunc(u, func(a, b Action) int { return comparePaths(a.Path, b.Path) })
-	_, err := NewProjection(u.Paths(true))
+	_, err := NewProjection(u.Paths())
 	return u, err
 }
 
 // Paths returns the paths that u changes. The result is not nil.
-func (u Update) Paths(includesRemoved bool) Projection {
+func (u Update) Paths() Projection {
 	paths := Projection{}
 	for _, a := range u {
-		if includesRemoved || a.Verb != Remove {
-			paths = append(paths, a.Path)
-		}
+		paths = append(paths, a.Path)
 	}
 	return paths
+}
+
+// OnlyRemoves reports whether u has actions, none of which adds anything. Such an update creates no
+// item.
+func (u Update) OnlyRemoves() bool {
+	return len(u) > 0 && all(u, func(a Action) bool { return a.Verb == Remove || a.Verb == Delete })
 }
 
 var (

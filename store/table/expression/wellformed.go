@@ -20,7 +20,7 @@ func (c *Change) isWellFormed() bool {
 	}
 
 	_, err := NewUpdate(c.Update)
-	return err == nil && slices.IsSortedFunc(c.Update.Paths(true), comparePaths)
+	return err == nil && slices.IsSortedFunc(c.Update.Paths(), comparePaths)
 }
 
 func all[T any](elements []T, holds func(T) bool) bool {

@@ -85,15 +85,21 @@ func (p *parser) statement() *Statement {
 	case Insert:
 		p.insertion(s)
 	case Update:
-		s.Table = p.name()
+		p.source(s)
 		s.Update = p.update()
 		p.target(s)
 	case Delete:
 		p.expect("FROM")
-		s.Table = p.name()
+		p.source(s)
 		p.target(s)
 	}
 	return s
+}
+
+func (p *parser) source(s *Statement) {
+	if s.Table = p.name(); p.accept(".") {
+		s.Index = p.name()
+	}
 }
 
 func (p *parser) selection(s *Statement) {
@@ -102,10 +108,7 @@ func (p *parser) selection(s *Statement) {
 	}
 
 	p.expect("FROM")
-	if s.Table = p.name(); p.accept(".") {
-		s.Index = p.name()
-	}
-	if p.accept("WHERE") {
+	if p.source(s); p.accept("WHERE") {
 		s.Where = p.condition()
 	}
 	if !p.accept("ORDER") {
