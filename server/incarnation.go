@@ -391,8 +391,8 @@ func (n *Node) hintedBuckets(ctx context.Context, _ struct{}) ([]string, error) 
 	return slices.Collect(maps.Keys(stored)), nil
 }
 
-// hasUnlistedKeys reports whether this node stores a live key of bucket r in a partition that it does
-// not own, or whose owners are changing. A listing may miss such a key: an owner that was down
+// hasUnlistedKeys reports whether this node stores a live key of bucket r in a partition that it
+// does not own, or whose owners are changing. A listing may miss such a key: an owner that was down
 // during a join can return with the only replica of a write that it acknowledged with w=1. Any key
 // counts for a table, because its listing need not ask all owners.
 func (n *Node) hasUnlistedKeys(ctx context.Context, r bucket.Record, isForTable bool) (_ bool, err error) {

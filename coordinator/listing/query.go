@@ -437,7 +437,7 @@ func (l *Lister) runIndexRound(ctx context.Context, scan scanRequest, of Request
 		before := l.c.Replica.ChangeCount()
 		rd, err := l.newRound(scan, of, false)
 		if err == nil {
-			// An unfinished write replaces the entries at some owners of a register, although it may
+			// An unfinished write replaces the entries at some owners of a register, but may
 			// never take effect. The acknowledged value may then remain at only one owner.
 			rd.asksAllOwners = of.Consistency.NeedsConsensus() && !scan.Index.IsCount
 			err = rd.run(ctx)

@@ -58,7 +58,7 @@ var owners = map[string]string{
 	"go.etcd.io/bbolt":                  "importer/source",
 	"github.com/anishathalye/porcupine": "tools/check/linear",
 	"github.com/yuin/gopher-lua":        "server/resp/script",
-	"github.com/minio/minio-go":         "server/backup/archive, tools/check",
+	"github.com/minio/minio-go":         "server/backup/archive, tools/bench, tools/check",
 	"gopkg.in/ini.v1":                   "server/backup/archive",
 	"go.opentelemetry.io":               "internal/trace",
 }

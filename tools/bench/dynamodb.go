@@ -103,7 +103,7 @@ type itemComparison struct {
 func (c itemComparison) run(
 	ctx context.Context, rival string, s itemSet, apis [2]itemAPI, goal func(operation string) float64,
 ) error {
-	// A new bucket makes the next write of every key take a second round, so both are created first.
+	// A new bucket makes the next write of every key take a second round, so create both first.
 	fill := sync.OnceValue(func() error {
 		return errors.Join(apis[0].create(ctx, s), apis[1].create(ctx, s),
 			newReplay(apis[0], "PutItem", s).sendAll(ctx), newReplay(apis[1], "PutItem", s).sendAll(ctx))
@@ -262,5 +262,7 @@ func startDynalite(ctx context.Context, beside *harness.Bench, program string) (
 		harness.Kill(server)
 		return itemAPI{}, nil, errors.Join(errors.New("dynalite does not listen"), err)
 	}
-	return signedAPI(beside, []string{"http://127.0.0.1:" + port}, "dummy", "dummy"), func() { harness.Kill(server) }, nil
+
+	api := signedAPI(beside, []string{"http://127.0.0.1:" + port}, "dummy", "dummy")
+	return api, func() { harness.Kill(server) }, nil
 }

@@ -70,7 +70,8 @@ func (r *replay) withConnections(ctx context.Context, run func(send func(i int) 
 
 	return run(func(i int) error {
 		c, request := &conns[i%len(conns)], r.requests[i]
-		c.out = append(fmt.Appendf(append(c.out[:0], request.firstLine...), r.idHeaders, rand.Uint64()), request.rest...)
+		c.out = fmt.Appendf(append(c.out[:0], request.firstLine...), r.idHeaders, rand.Uint64())
+		c.out = append(c.out, request.rest...)
 		if _, err := c.Write(c.out); err != nil {
 			return err
 		}
