@@ -78,6 +78,8 @@ func TestIndexOmitsEarlierItemsWithInvalidKeys(t *testing.T) {
 			`'FilterExpression':'attribute_not_exists(#t)',`+values+`}`, refusal)
 		c.wantDynamoDB("ExecuteStatement", `{'Statement':'SELECT * FROM orders.by_state `+
 			`WHERE state = ? AND total = 5','Parameters':[{'S':'open'}]}`, refusal)
+		c.wantDynamoDB("ExecuteStatement", `{'Statement':'SELECT * FROM orders.by_state `+
+			`WHERE state = ? AND total = 5 OR state = ?','Parameters':[{'S':'open'},{'S':'paid'}]}`, `{'Items':[]}`)
 	})
 }
 

@@ -179,7 +179,7 @@ func (c *call) runSelect(r *executeRequest, s *partiql.Statement) (response stat
 	if err == nil {
 		err = rd.checkProjected(s.Columns)
 	}
-	if err == nil && len(plans[0].Equal) > 0 {
+	if err == nil && len(plans[0].Equal) > 0 && s.Where.Op != expression.Or { // DynamoDB scans for an OR.
 		err = rd.checkFilterProjected(s.Where)
 	}
 	if err != nil {
