@@ -132,6 +132,7 @@ func TestProjection(t *testing.T) {
 func TestFilter(t *testing.T) {
 	const value = `{"n":3,"s":"3","tags":["a","b"],"none":null,"items":[{"sku":"tea"},{"sku":["jam"]},{}]}`
 
+	var earlier Filter
 	for condition, want := range map[string]bool{
 		`/n = 3.0`: true, `/n = "3"`: false, `/n != 3`: false,
 		`/n < 3`: false, `/n <= 3`: true, `/n > 2.5`: true, `/n >= 3.5`: false,
@@ -149,6 +150,16 @@ func TestFilter(t *testing.T) {
 		if got := (Filter{c}).PassesAny(valuesOf(value)); err != nil || got != want {
 			t.Errorf("%s is %t and %v, want %t", condition, got, err, want)
 		}
+
+		// Conditions on the same field share their pass over its values.
+		for _, other := range earlier {
+			doc := Document(value)
+			both := want && other.Holds(doc)
+			if (Filter{c, other}).Passes(doc) != both || (Filter{other, c}).Passes(doc) != both {
+				t.Errorf("%s together with %+v is not %t", condition, other, both)
+			}
+		}
+		earlier = append(earlier, c)
 	}
 }
 

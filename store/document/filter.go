@@ -74,7 +74,8 @@ func (r Range) Fingerprint() string {
 // MaxConditions is the maximum number of conditions in a [Filter].
 const MaxConditions = 8
 
-// A Filter selects the documents that satisfy all of its conditions.
+// A Filter selects the documents that satisfy all of its conditions, of which it has at most
+// [MaxConditions].
 type Filter []Condition
 
 // A Condition compares a field with a value. A list satisfies it if one of its elements does. The
@@ -120,22 +121,43 @@ func NewCondition(field Pointer, operator string, value Term) (c Condition, err 
 }
 
 // Holds reports whether doc satisfies c. A nil doc has no field.
-func (c Condition) Holds(doc Document) bool {
-	if c.Values == (Range{}) {
-		return doc.Has(c.Field) != c.IsNegated
-	}
+func (c Condition) Holds(doc Document) bool { return Filter{c}.Passes(doc) }
 
-	isFound := false
-	doc.VisitTerms(c.Field, func(t Term) bool {
-		isFound = c.Values.Contains(t)
-		return !isFound
-	})
-	return isFound != c.IsNegated
+// Passes reports whether doc satisfies all conditions. It reads the values of a field once, however
+// many conditions compare them.
+func (f Filter) Passes(doc Document) bool {
+	var isRead, isFound [MaxConditions]bool
+	for i, c := range f {
+		if c.Values == (Range{}) {
+			isFound[i] = doc.Has(c.Field)
+		} else if !isRead[i] {
+			f.find(doc, c.Field, &isRead, &isFound)
+		}
+
+		if isFound[i] == c.IsNegated {
+			return false
+		}
+	}
+	return true
 }
 
-// Passes reports whether doc satisfies all conditions.
-func (f Filter) Passes(doc Document) bool {
-	return !slices.ContainsFunc(f, func(c Condition) bool { return !c.Holds(doc) })
+// find sets isRead for each condition that compares the field, and isFound if its range has one of
+// the field's values.
+func (f Filter) find(doc Document, field Pointer, isRead, isFound *[MaxConditions]bool) {
+	open := make([]int, 0, MaxConditions)
+	for i, c := range f {
+		if c.Values != (Range{}) && c.Field.text == field.text {
+			isRead[i], open = true, append(open, i)
+		}
+	}
+
+	doc.VisitTerms(field, func(t Term) bool {
+		open = slices.DeleteFunc(open, func(i int) bool {
+			isFound[i] = f[i].Values.Contains(t)
+			return isFound[i]
+		})
+		return len(open) > 0
+	})
 }
 
 // PassesAny reports whether one of the values is a document that satisfies all conditions.
