@@ -47,20 +47,20 @@ type Bucket struct {
 // BucketQuota says how much of a quota is used. Once UsedBytes reaches MaxBytes, writes that would
 // grow the bucket fail with [ErrQuotaExceeded].
 type BucketQuota struct {
-	MaxBytes int64 `json:"max_bytes" schema:"format: int64"`
+	MaxBytes int64 `json:"max_bytes" schema:"format: int64, minimum: 1"`
 	// UsedBytes is the size of the live keys, their values and their index entries, before
 	// compression. It is about a second old.
-	UsedBytes int64 `json:"used_bytes" schema:"format: int64"`
+	UsedBytes int64 `json:"used_bytes" schema:"format: int64, minimum: 0"`
 	// IndexBytes is the part of UsedBytes that the index entries take.
-	IndexBytes int64 `json:"index_bytes,omitempty" schema:"format: int64"`
+	IndexBytes int64 `json:"index_bytes,omitempty" schema:"format: int64, minimum: 0"`
 	// NeededBytes is the lowest quota at which the builds of all paused indexes start. It is zero
 	// if no index waits for the quota.
-	NeededBytes int64 `json:"needed_bytes,omitempty" schema:"format: int64"`
+	NeededBytes int64 `json:"needed_bytes,omitempty" schema:"format: int64, minimum: 1"`
 	// BookkeepingBytes is the size of all else that one replica stores, such as tombstones, expired
 	// values and records of retries. It does not count towards the quota.
-	BookkeepingBytes int64 `json:"bookkeeping_bytes,omitempty" schema:"format: int64"`
+	BookkeepingBytes int64 `json:"bookkeeping_bytes,omitempty" schema:"format: int64, minimum: 0"`
 	// MaxBookkeepingBytes is the separate limit on BookkeepingBytes.
-	MaxBookkeepingBytes int64 `json:"max_bookkeeping_bytes,omitempty" schema:"format: int64"`
+	MaxBookkeepingBytes int64 `json:"max_bookkeeping_bytes,omitempty" schema:"format: int64, minimum: 0"`
 	// Shared is true for an undeclared bucket. The numbers then describe all undeclared buckets
 	// together.
 	Shared bool `json:"shared,omitempty"`

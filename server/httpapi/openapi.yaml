@@ -5347,12 +5347,12 @@ components:
       required: [max_bytes, used_bytes]
       additionalProperties: false
       properties:
-        max_bytes: {type: integer, format: int64}
-        used_bytes: {type: integer, format: int64, description: '`used_bytes` is the size of the live keys, their values and their index entries, before compression. It is about a second old.'}
-        index_bytes: {type: integer, format: int64, description: '`index_bytes` is the part of `used_bytes` that the index entries take.'}
-        needed_bytes: {type: integer, format: int64, description: '`needed_bytes` is the lowest quota at which the builds of all paused indexes start. It is omitted if no index waits for the quota.'}
-        bookkeeping_bytes: {type: integer, format: int64, description: '`bookkeeping_bytes` is the size of all else that one replica stores, such as tombstones, expired values and records of retries. It does not count towards the quota.'}
-        max_bookkeeping_bytes: {type: integer, format: int64, description: '`max_bookkeeping_bytes` is the separate limit on `bookkeeping_bytes`.'}
+        max_bytes: {type: integer, format: int64, minimum: 1}
+        used_bytes: {type: integer, format: int64, description: '`used_bytes` is the size of the live keys, their values and their index entries, before compression. It is about a second old.', minimum: 0}
+        index_bytes: {type: integer, format: int64, description: '`index_bytes` is the part of `used_bytes` that the index entries take.', minimum: 0}
+        needed_bytes: {type: integer, format: int64, description: '`needed_bytes` is the lowest quota at which the builds of all paused indexes start. It is omitted if no index waits for the quota.', minimum: 1}
+        bookkeeping_bytes: {type: integer, format: int64, description: '`bookkeeping_bytes` is the size of all else that one replica stores, such as tombstones, expired values and records of retries. It does not count towards the quota.', minimum: 0}
+        max_bookkeeping_bytes: {type: integer, format: int64, description: '`max_bookkeeping_bytes` is the separate limit on `bookkeeping_bytes`.', minimum: 0}
         shared: {type: boolean, description: '`shared` is true for an undeclared bucket. The numbers then describe all undeclared buckets together.'}
         counting: {type: boolean, description: '`counting` is true while the node reads the data that is older than the quota. `used_bytes` may then be too low.'}
     BucketProperties:
