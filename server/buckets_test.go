@@ -157,7 +157,7 @@ func TestDeclarationFindsAKeyOnAFormerOwner(t *testing.T) {
 	}
 }
 
-// With a member down, the listing that precedes a table asks only a quorum of the owners.
+// With a member down, a listing of the bucket could ask only a quorum, and miss such a key.
 func TestTableDoesNotReplaceAKeyThatOneLiveOwnerHas(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 4, "STARLING_PARTITIONS=8")

@@ -40,8 +40,8 @@ import (
 //     prepared, and no replica or hint holds a key of the bucket. A majority is not enough: a
 //     member that has not seen the change could acknowledge a write with w=1 or a sloppy quorum,
 //     and the new incarnation would discard that write. A table needs only that majority, and
-//     checks the members that respond. By invariant 6, they include one that has any write which a
-//     quorum has acknowledged.
+//     checks the members that respond. Invariant 6 keeps the absent members too few for a write
+//     quorum, so every write that a quorum has acknowledged is on a member that responds.
 //  4. All records of one incarnation agree on those two properties.
 //  5. A declaration that starts an incarnation includes every acknowledged change to the bucket's
 //     record. A member that has seen it prepared delays its own changes until it has ended.
@@ -326,6 +326,30 @@ func (b bucketChanges) formatNames(ids []ring.NodeID) string {
 func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record, absent []ring.NodeID) error {
 	// Check hints before replicas. In the opposite order, a hint that is delivered between the two
 	// checks would be missed.
+	if err := b.checkUnlistedKeys(ctx, r, absent); err != nil {
+		return err
+	}
+	if len(absent) > 0 { // A listing cannot ask all owners, so the members check their rows again.
+		return b.checkUnlistedKeys(ctx, r, absent)
+	}
+
+	switch empty, err := listing.IsBucketEmpty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
+	case errors.Is(err, replica.ErrGone):
+		return errSuperseded
+	// Do not wrap err. A wrapped timeout would be reported as an unknown outcome, but nothing has
+	// changed.
+	case err != nil:
+		return fmt.Errorf("%w: listing %s at all owners: %v", bucket.ErrNoQuorum, r.Name, err)
+	case !empty:
+		return fmt.Errorf("%w: %s has keys", bucket.ErrNotEmpty, r.Name)
+	}
+
+	return nil
+}
+
+// checkUnlistedKeys returns an error if a member that is not absent reports bucket r to
+// [hintedBucketsMethod].
+func (b bucketChanges) checkUnlistedKeys(ctx context.Context, r bucket.Record, absent []ring.NodeID) error {
 	hinted, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]string, error) {
 		if id == b.n.id {
 			return b.n.hintedBuckets(ctx, struct{}{})
@@ -345,22 +369,6 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record, absent [
 			return fmt.Errorf("%w: %s has keys, hints or unreadable keys at %s",
 				bucket.ErrNotEmpty, r.Name, b.n.peerName(id))
 		}
-	}
-
-	level := coordinator.LevelAll
-	if len(absent) > 0 {
-		level = coordinator.LevelQuorum
-	}
-
-	switch empty, err := listing.IsBucketEmpty(ctx, b.n.lister.List, r.StoredName(), level); {
-	case errors.Is(err, replica.ErrGone):
-		return errSuperseded
-	// Do not wrap err. A wrapped timeout would be reported as an unknown outcome, but nothing has
-	// changed.
-	case err != nil:
-		return fmt.Errorf("%w: listing %s at all owners: %v", bucket.ErrNoQuorum, r.Name, err)
-	case !empty:
-		return fmt.Errorf("%w: %s has keys", bucket.ErrNotEmpty, r.Name)
 	}
 
 	return nil
@@ -393,8 +401,8 @@ func (n *Node) hintedBuckets(ctx context.Context, _ struct{}) ([]string, error) 
 
 // hasUnlistedKeys reports whether this node stores a live key of bucket r in a partition that it
 // does not own, or whose owners are changing. A listing may miss such a key: an owner that was down
-// during a join can return with the only replica of a write that it acknowledged with w=1. Any key
-// counts for a table, because its listing need not ask all owners.
+// during a join can return with the only replica of a write that it acknowledged with w=1. Before a
+// table is created, every key counts, because a listing at all owners may not be possible.
 func (n *Node) hasUnlistedKeys(ctx context.Context, r bucket.Record, isForTable bool) (_ bool, err error) {
 	list, err := n.store.List(r.StoredName(), "")
 	if err != nil {

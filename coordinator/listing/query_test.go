@@ -711,8 +711,8 @@ func TestPartialPages(t *testing.T) {
 }
 
 // One owner has missed the acknowledged write, and another has replaced it with a write that has
-// failed. A read by the other two owners still returns it, so a query must either return it too, or
-// make the failed write take effect.
+// failed. A read without the latter owner still returns the acknowledged document. A query must
+// therefore either return that document too, or make the failed write take effect.
 func TestUnfinishedWriteHidesNoDocument(t *testing.T) {
 	for at := range 3 {
 		for stale := 1; stale <= 2; stale++ {

@@ -131,7 +131,7 @@ func (f Filter) Passes(doc Document) bool {
 		if c.Values == (Range{}) {
 			isFound[i] = doc.Has(c.Field)
 		} else if !isRead[i] {
-			f.find(doc, c.Field, &isRead, &isFound)
+			f.searchField(doc, c.Field, &isRead, &isFound)
 		}
 
 		if isFound[i] == c.IsNegated {
@@ -141,22 +141,22 @@ func (f Filter) Passes(doc Document) bool {
 	return true
 }
 
-// find sets isRead for each condition that compares the field, and isFound if its range has one of
-// the field's values.
-func (f Filter) find(doc Document, field Pointer, isRead, isFound *[MaxConditions]bool) {
-	open := make([]int, 0, MaxConditions)
+// searchField sets isRead for each condition that compares the field. It sets isFound for those
+// whose range contains one of the field's values.
+func (f Filter) searchField(doc Document, field Pointer, isRead, isFound *[MaxConditions]bool) {
+	unmatched := make([]int, 0, MaxConditions)
 	for i, c := range f {
 		if c.Values != (Range{}) && c.Field.text == field.text {
-			isRead[i], open = true, append(open, i)
+			isRead[i], unmatched = true, append(unmatched, i)
 		}
 	}
 
 	doc.VisitTerms(field, func(t Term) bool {
-		open = slices.DeleteFunc(open, func(i int) bool {
+		unmatched = slices.DeleteFunc(unmatched, func(i int) bool {
 			isFound[i] = f[i].Values.Contains(t)
 			return isFound[i]
 		})
-		return len(open) > 0
+		return len(unmatched) > 0
 	})
 }
 

@@ -151,7 +151,7 @@ func (r *reader) readTyped(t Type, depth int) (v Value, err error) {
 	return v, err
 }
 
-// readString scans a string without escapes only once, as a token would not.
+// readString reads a raw value instead of a token, whose String method would scan the text again.
 func (r *reader) readString() (Value, error) {
 	quoted, err := r.ReadValue()
 	switch {

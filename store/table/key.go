@@ -47,11 +47,11 @@ func (a KeyAttribute) Check(v Value) error {
 	switch isOwn := a.Index == ""; {
 	case !v.Exists() && !isOwn:
 	case !v.Exists():
-		return mismatch(BadParameterf("Missing the key %s in the item", a.Name))
+		return asMismatch(BadParameterf("Missing the key %s in the item", a.Name))
 	case v.Type != a.Type && isOwn:
-		return mismatch(BadParameterf("Type mismatch for key %s expected: %s actual: %s", a.Name, a.Type, v.Type))
+		return asMismatch(BadParameterf("Type mismatch for key %s expected: %s actual: %s", a.Name, a.Type, v.Type))
 	case v.Type != a.Type:
-		return mismatch(BadParameterf("Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s",
+		return asMismatch(BadParameterf("Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s",
 			a.Name, a.Type, v.Type, a.Index))
 	case v.Text == "" && isOwn:
 		return Invalidf(notValid+"The AttributeValue for a key attribute cannot contain an empty %s value. Key: %s",
@@ -101,8 +101,18 @@ func (k Key) Covers(item Item) bool {
 // Admits reports whether an index with the key k holds a stored item. An item that is older than
 // the index can have a key attribute that is empty or too long.
 func (k Key) Admits(stored []byte) bool {
-	item, _ := ParseItem(stored) // A stored item is valid.
-	return k.Covers(item) && k.Check(item) == nil
+	doc, _ := document.Parse(stored) // A stored item is valid.
+	for i, field := range k.Fields() {
+		// A term is longer than its value, so only an item with a long term needs to be decoded.
+		switch term := doc.AttributeTerm(field); {
+		case term == "":
+			return false
+		case len(term) > k.Attributes[i].MaxBytes:
+			item, _ := ParseItem(stored)
+			return k.Covers(item) && k.Check(item) == nil
+		}
+	}
+	return true
 }
 
 // Fields returns the fields of the secondary index that has the key k.
@@ -114,9 +124,10 @@ func (k Key) Fields() (fields []document.Pointer) {
 }
 
 // ErrKeyMismatch means that the key of a request has other attributes than the table's key.
-var ErrKeyMismatch = mismatch(Invalidf("The provided key element does not match the schema"))
+var ErrKeyMismatch = asMismatch(Invalidf("The provided key element does not match the schema"))
 
-func mismatch(err error) error { return &InvalidError{Message: err.Error(), IsKeyMismatch: true} }
+// asMismatch returns err with [InvalidError.IsKeyMismatch] set.
+func asMismatch(err error) error { return &InvalidError{Message: err.Error(), IsKeyMismatch: true} }
 
 // KeyOf returns the bucket's key for a request's key, which must have only the key attributes.
 func (s *Schema) KeyOf(key Item) (string, error) {

@@ -61,7 +61,8 @@ type Value struct {
 	List []Value
 	Map  Item
 
-	// needsNoEscapes is true for a string that was read from JSON in which it had none.
+	// needsNoEscapes is true for a string whose JSON had no escapes. The encoder then copies Text
+	// without scanning it.
 	needsNoEscapes bool
 }
 

@@ -37,7 +37,6 @@ func (s itemSet) text() string {
 	return base64.RawURLEncoding.EncodeToString(harness.RandomBytes(s.bytes))[:s.bytes-otherAttributeBytes]
 }
 
-// itemOperations lists PutItem first, because its requests also fill the table.
 var itemOperations = []string{"PutItem", "GetItem", "UpdateItem", "Query"}
 
 // dynaliteGoals holds the rates that one node should reach, relative to Dynalite.

@@ -138,7 +138,7 @@ func (c *call) receive() error {
 var decodeOptions = json.JoinOptions(table.JSONOptions, json.RejectUnknownMembers(true))
 
 // maxDecodedValues exceeds the number of parameters in any valid request, where an item counts as
-// one. A value of a few bytes can take a hundred once it is decoded.
+// one. A value of a few bytes can take a hundred bytes of memory once it is decoded.
 const maxDecodedValues = 1 << 18
 
 // limitValues returns the option that stops a decoder at maxDecodedValues.

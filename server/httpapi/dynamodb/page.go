@@ -53,11 +53,15 @@ func (r *read) prefix() string {
 	return prefix
 }
 
-// endsAt reports whether the key condition of a table's query allows no key after the given one.
+// endsAt reports whether the given key is the last one that r can select. It returns false for an
+// index, in which several items can have the same key.
 func (r *read) endsAt(key table.Item) bool {
 	attributes := r.table.Key.Attributes
-	if r.index != nil || len(r.keys.Equal) == len(attributes) {
-		return r.index == nil
+	switch {
+	case r.index != nil:
+		return false
+	case len(r.keys.Equal) == len(attributes):
+		return true
 	}
 
 	low, end, _ := r.keys.Ends()
@@ -172,6 +176,10 @@ func (c *call) fill(p *page, r *read) error {
 		}
 
 		for _, e := range entries {
+			if r.index != nil && !r.index.Key.Admits(storedIn(e.Object)) {
+				continue
+			}
+
 			last = storedIn(e.Object)
 			if err := p.add(r, last, c.capacity.isWanted); err != nil || p.isFull() || time.Now().After(c.deadline) {
 				p.last = last

@@ -112,8 +112,8 @@ func appendHash(dst, text []byte) []byte {
 	return hex.AppendEncode(dst, sum[:])
 }
 
-// signingKeys caches the keys that are derived from secrets, which takes longer than the rest of a
-// check. The zero value is ready.
+// signingKeys caches the keys that are derived from secrets, because deriving a key takes
+// longer than the rest of a check. The zero value is ready to use.
 type signingKeys struct {
 	mu   sync.Mutex
 	keys map[keyScope][]byte
@@ -143,7 +143,7 @@ func (k *signingKeys) of(secret string, s *signature) []byte {
 	if k.keys == nil || len(k.keys) >= maxSigningKeys {
 		k.keys = map[keyScope][]byte{}
 	}
-	if len(scope.region) <= maxCachedRegionBytes { // The clones do not retain the whole header.
+	if len(scope.region) <= maxCachedRegionBytes { // Clone, so as not to retain the whole header.
 		k.keys[keyScope{secret, strings.Clone(scope.day), strings.Clone(scope.region)}] = key
 	}
 	return key

@@ -97,19 +97,9 @@ func (c *call) scanTable(r *read, after string) (source, error) {
 	}
 
 	return func(ctx context.Context, limit int) (page listing.Page, err error) {
-		if page, at, err = scan.Next(ctx, r.listing(limit), at); r.index != nil {
-			page.Entries = r.indexedOf(page.Entries, 0)
-		}
+		page, at, err = scan.Next(ctx, r.listing(limit), at)
 		return page, err
 	}, nil
-}
-
-// indexedOf returns the entries that the index of r holds. It keeps those whose JSON has up to
-// uncheckedBytes without parsing them.
-func (r *read) indexedOf(entries []object.Entry, uncheckedBytes int) []object.Entry {
-	return slices.DeleteFunc(entries, func(e object.Entry) bool {
-		return len(storedIn(e.Object)) > uncheckedBytes && !r.index.Key.Admits(storedIn(e.Object))
-	})
 }
 
 // readRange reads the items of one partition key.
@@ -225,7 +215,6 @@ func (c *call) readIndex(r *read, after string) (_ source, err error) {
 	return func(ctx context.Context, limit int) (listing.Page, error) {
 		req.Limit = limit
 		page, err := c.api.Indexes.Query(ctx, req)
-		page.Entries = r.indexedOf(page.Entries, table.MaxSortKeyBytes) // Entries have keys of any length.
 		if req.After = page.Next; errors.Is(err, store.ErrIndexNotReady) && c.isBackfilling(ctx, r) {
 			err = table.Invalidf("Cannot read from backfilling global secondary index: %s", r.index.Name)
 		}

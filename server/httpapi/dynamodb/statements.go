@@ -44,12 +44,10 @@ func keyIn(where *expression.Node, t *target) (table.Item, error) {
 	return key, nil
 }
 
-var errIndexInStatement = table.Invalidf("This operation is not supported on an index")
-
 // newStatementWrite returns the write for any statement but a SELECT.
 func (c *call) newStatementWrite(r *statementRequest, s *partiql.Statement) (*write, error) {
 	if s.Index != "" {
-		return nil, errIndexInStatement
+		return nil, table.Invalidf("This operation is not supported on an index")
 	}
 
 	t, err := c.findTable(s.Table)

@@ -62,8 +62,8 @@ func (c *call) newWrite(t *target, change expression.Change, item table.Item) (w
 	return w, c.authorize(t, w.key, writeRights[w.Kind])
 }
 
-// checkUpdate rejects an update of the table's key, or one that sets the key of an index to a
-// literal of its type that no key can have. It sets w.IndexKeys.
+// checkUpdate rejects an update of the table's key, or one that sets the key of an index to an
+// empty or oversized literal. It sets w.IndexKeys.
 func (w *write) checkUpdate() error {
 	for _, action := range w.Update {
 		if name := action.Path[0].Name; w.table.Key.Has(name) {

@@ -139,7 +139,6 @@ func (n *Node) Conjuncts() (conditions []*Node) {
 var operandTypes = map[Op][]table.Type{
 	Less: scalars, LessOrEqual: scalars, Greater: scalars, GreaterOrEqual: scalars, Between: scalars,
 	BeginsWith: {table.String, table.Binary},
-	HasType:    {table.String},
 	Size:       {table.String, table.Binary, table.StringSet, table.NumberSet, table.BinarySet, table.List, table.Map},
 	Plus:       {table.Number},
 	Minus:      {table.Number},
@@ -168,8 +167,12 @@ func (n *Node) Check() error {
 	}
 
 	switch n.Op {
-	case Exists, NotExists, HasType, IfNotExists:
-		return n.checkPathFunction()
+	case Exists, NotExists, IfNotExists:
+		if n.Args[0].Path == nil {
+			return table.Invalidf("Operator or function requires a document path; operator or function: %s", n.Op)
+		}
+	case HasType:
+		return checkTypeName(n.Args[1].Value)
 	case Between:
 		return checkBounds(n.Args[1].Value, n.Args[2].Value)
 	case In:
@@ -192,13 +195,14 @@ func (n *Node) knownType() table.Type {
 	return ""
 }
 
-func (n *Node) checkPathFunction() error {
-	if n.Args[0].Path == nil {
-		return table.Invalidf("Operator or function requires a document path; operator or function: %s", n.Op)
-	}
-	if n.Op == HasType && n.Args[1].Value != nil && !slices.Contains(table.Types, table.Type(n.Args[1].Value.Text)) {
-		return table.Invalidf("Invalid attribute type name found; type: %.64s, valid types: %s",
-			n.Args[1].Value.Text, table.Types)
+// checkTypeName checks the second operand of attribute_type, which is nil unless it is a literal.
+func checkTypeName(name *table.Value) error {
+	switch {
+	case name == nil || name.Type != table.String:
+		return table.Invalidf("Incorrect operand type for operator or function; operator or function: %s, "+
+			"whose second operand must be a string value", HasType)
+	case !slices.Contains(table.Types, table.Type(name.Text)):
+		return table.Invalidf("Invalid attribute type name found; type: %.64s, valid types: %s", name.Text, table.Types)
 	}
 	return nil
 }

@@ -30,7 +30,8 @@ func mustParse(t *testing.T, text string, parameters ...table.Value) *Statement 
 	return s
 }
 
-// The strings have escapes, so that their values are deeply equal to those of a statement.
+// newScope writes its strings with JSON escapes. The decoder sets a private flag on any other
+// string, so reflect.DeepEqual would find it different from the same literal in a statement.
 func newScope(t *testing.T) *expression.Scope {
 	return &expression.Scope{Names: map[string]string{"#odd": `a."b`}, Values: itemOf(t, `{":1":{"N":"1"},
 		":2":{"N":"2"},":a":{"S":"\u0061"},":N":{"S":"\u004e"},":null":{"NULL":true},

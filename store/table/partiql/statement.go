@@ -85,18 +85,18 @@ func (p *parser) statement() *Statement {
 	case Insert:
 		p.insertion(s)
 	case Update:
-		p.source(s)
+		p.tableOrIndex(s)
 		s.Update = p.update()
 		p.target(s)
 	case Delete:
 		p.expect("FROM")
-		p.source(s)
+		p.tableOrIndex(s)
 		p.target(s)
 	}
 	return s
 }
 
-func (p *parser) source(s *Statement) {
+func (p *parser) tableOrIndex(s *Statement) {
 	if s.Table = p.name(); p.accept(".") {
 		s.Index = p.name()
 	}
@@ -108,7 +108,7 @@ func (p *parser) selection(s *Statement) {
 	}
 
 	p.expect("FROM")
-	if p.source(s); p.accept("WHERE") {
+	if p.tableOrIndex(s); p.accept("WHERE") {
 		s.Where = p.condition()
 	}
 	if !p.accept("ORDER") {
