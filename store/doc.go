@@ -23,7 +23,8 @@
 //   - The engine: engine.go, gate.go, durable.go, syncer.go, level0.go, writedelay.go,
 //     loadthrottle.go.
 //   - Reads and writes: read.go, write.go, bulk.go, partition.go, replaced.go, promises.go,
-//     onchange.go, followers.go, hashes.go.
+//     onchange.go, followers.go.
+//   - Reading for backups: view.go, hashes.go, snapshot.go.
 //   - Using the caches: caches.go, heap_cgo.go, heap_nocgo.go.
 //   - Deleting data: purge.go, postdated.go, persist.go, expire.go, duefloor.go, bucketdrop.go.
 //   - Reclaiming disk space: garbage.go, reclaim.go, flushcost.go.
@@ -66,7 +67,8 @@
 //     only below a smaller reserve, reads continue, and no restart is needed.
 //   - The disk space of deleted values is reclaimed within a minute, even on an idle store or after
 //     a restart, unless they are a small fraction of the surrounding data. The space of expired
-//     values is reclaimed after DropExpired is called.
+//     values is reclaimed after DropExpired is called. A [Snapshot] delays both until it ends.
+//   - A snapshot returns the rows of its moment, or fails with [ErrSnapshotEnded].
 //
 // # Requirements
 //

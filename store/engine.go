@@ -50,6 +50,7 @@ type engine struct {
 	delay       *writeDelay
 	level0      level0
 	compactions *scheduler
+	snapshots   snapshots
 
 	syncer         *syncer
 	commits, syncs progress

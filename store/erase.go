@@ -153,6 +153,10 @@ func (e *eraser) finish(began time.Time, requests int, err error) {
 // erase removes the rows that are deleted or overwritten when it is called. Unless it isRequested,
 // it leaves most of the disk's time to writes.
 func (e *eraser) erase(ctx context.Context, isRequested bool) error {
+	if err := e.engine.snapshots.await(ctx); err != nil {
+		return err
+	}
+
 	// This also flushes the memtables.
 	if err := e.shrinkLogs(ctx, reclaimRule{isRequested: true}); err != nil {
 		return err
@@ -182,8 +186,8 @@ func (e *eraser) erase(ctx context.Context, isRequested bool) error {
 
 // splitKeySpace returns the ascending bounds of ranges that cover all keys, and that are each small
 // enough to be compacted at once.
-func (e *eraser) splitKeySpace() ([][]byte, error) {
-	levels, err := e.engine.db.SSTables()
+func (g *garbage) splitKeySpace() ([][]byte, error) {
+	levels, err := g.engine.db.SSTables()
 	if err != nil {
 		return nil, err
 	}
@@ -193,7 +197,7 @@ func (e *eraser) splitKeySpace() ([][]byte, error) {
 		return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey)
 	})
 
-	bounds, limit, size := [][]byte{{0}}, e.maxCompactedBytes(), uint64(0)
+	bounds, limit, size := [][]byte{{0}}, g.maxCompactedBytes(), uint64(0)
 	for _, t := range tables {
 		if size += t.Size; size > limit && bytes.Compare(t.Smallest.UserKey, bounds[len(bounds)-1]) > 0 {
 			bounds, size = append(bounds, t.Smallest.UserKey), t.Size
@@ -202,26 +206,27 @@ func (e *eraser) splitKeySpace() ([][]byte, error) {
 	return append(bounds, []byte{0xff}), nil
 }
 
-// eraseRange compacts a range into the last level. The store takes no snapshots, so that level
-// holds only the newest version of each row.
-func (e *eraser) eraseRange(ctx context.Context, start, end []byte) error {
-	if err := e.compact(ctx, start, end); err != nil {
+// eraseRange compacts a range into the last level, which then holds only the newest version of each
+// row, and the versions that open snapshots need.
+func (g *garbage) eraseRange(ctx context.Context, start, end []byte) error {
+	if err := g.compact(ctx, start, end); err != nil {
 		return err
 	}
 
-	levels, err := e.engine.db.SSTables(pebble.WithKeyRangeFilter(start, end), pebble.WithProperties())
+	levels, err := g.engine.db.SSTables(pebble.WithKeyRangeFilter(start, end), pebble.WithProperties())
 	if err != nil {
 		return err
 	}
 
 	// A compaction rewrites a table of the last level only if newer data overlaps it. But a table
-	// may have been moved there with the names of deleted keys, or be a part of a file from which a
-	// repair has cut rows. The store has no range keys, so deleting them changes nothing else.
+	// may have been moved there with the names of deleted keys, hold the rows of a former snapshot,
+	// or be a part of a file from which a repair has cut rows. The store has no range keys, so
+	// deleting them changes nothing else.
 	hasOverlap := false
 	for _, t := range levels[len(levels)-1] {
-		if t.Virtual || t.Properties.NumDeletions > 0 {
+		if t.Virtual || t.Properties.NumDeletions > 0 || t.Properties.SnapshotPinnedKeys > 0 {
 			past := append(slices.Clone(t.Largest.UserKey), 0)
-			if err := e.engine.db.RangeKeyDelete(t.Smallest.UserKey, past, pebble.NoSync); err != nil {
+			if err := g.engine.db.RangeKeyDelete(t.Smallest.UserKey, past, pebble.NoSync); err != nil {
 				return err
 			}
 			hasOverlap = true
@@ -231,7 +236,7 @@ func (e *eraser) eraseRange(ctx context.Context, start, end []byte) error {
 	if !hasOverlap {
 		return nil
 	}
-	return e.compact(ctx, start, end)
+	return g.compact(ctx, start, end)
 }
 
 // awaitObsoleteTables waits until the files that compactions have replaced are deleted. Pebble

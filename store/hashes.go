@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"iter"
+	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -37,16 +37,16 @@ type LeafHashes struct {
 }
 
 // KeyHashes calls visit with the keys of each Merkle leaf whose sum differs from the entry in
-// known, starting at leaf first. It stops when visit returns false. Each hash was current at some
-// point during the call. KeyHashes returns the number of bytes read.
+// known, starting at leaf first. It stops when visit returns false. KeyHashes returns the number of
+// bytes read.
 //
 // It uses the hashes in the index if they add up to the leaf's sum. Otherwise it reads the leaf's
 // objects and rewrites their index rows. [Options.IndexHashes] therefore affects only the cost, not
 // the result.
-func (s *Store) KeyHashes(
+func (v View) KeyHashes(
 	partition uint32, known *[merkle.Leaves]uint64, first uint16, visit func(LeafHashes) bool,
 ) (read int, err error) {
-	err = s.withIterator(func(it *pebble.Iterator) error {
+	err = v.withIterator(func(it *pebble.Iterator) error {
 		h := hashReader{it: it, partition: partition}
 		defer func() { read += h.read }()
 
@@ -62,7 +62,7 @@ func (s *Store) KeyHashes(
 
 			keys, sum, err := h.readKeys(leaf)
 			if err == nil && sum != sums[leaf] {
-				keys, err = s.rehash(keys, &read)
+				err = h.rehash(keys, v.store.correctIndex)
 			}
 			if err != nil || !visit(LeafHashes{leaf, keys}) {
 				return err
@@ -72,22 +72,7 @@ func (s *Store) KeyHashes(
 		return nil
 	})
 
-	return read, s.losses.partitionError("listing hashes", partition, err)
-}
-
-// withIterator calls read with an iterator over a snapshot of all rows.
-func (s *Store) withIterator(read func(*pebble.Iterator) error) error {
-	if !s.engine.gate.enter() {
-		return ErrClosed
-	}
-	defer s.engine.gate.leave()
-
-	it, err := s.engine.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly})
-	if err != nil {
-		return err
-	}
-	err = read(it)
-	return errors.Join(err, it.Close())
+	return read, v.store.losses.partitionError("listing hashes", partition, err)
 }
 
 // hashReader reads a partition's leaves and index rows from one snapshot.
@@ -123,60 +108,50 @@ func (h *hashReader) readKeys(leaf uint16) (hashes []KeyHash, sum uint64, err er
 	return hashes, sum, err
 }
 
-// rehash recomputes the hashes of keys from their objects, and corrects stale index rows.
-func (s *Store) rehash(keys []KeyHash, read *int) ([]KeyHash, error) {
-	found := keys[:0]
-	for _, d := range keys {
-		r, err := s.lock(d.Ref)
+// rehash recomputes hashes from their objects, and calls onStale for each one that was wrong.
+func (h *hashReader) rehash(hashes []KeyHash, onStale func(object.Ref) error) error {
+	h.it.SetBounds(keys.PartitionRange(keys.KindData, h.partition))
+	for i, d := range hashes {
+		o, err := seekObject(h.it, keys.AppendData(nil, d.Ref))
+		if err == nil && o.Absent() {
+			err = fmt.Errorf("%w: a key has an index row but no object", ErrCorrupt)
+		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 
-		*read += r.old.size
-		if hash := r.old.Hash(d.Ref.Bucket, d.Ref.Key); hash != 0 { // 0 means that the key was just purged
-			if hash != d.Hash && s.engine.space.Check() == nil {
-				b := s.engine.db.NewBatch()
-				setIndex(b, r, hash)
-				s.engine.applyNoSync(b)
+		h.read += o.Size()
+		if hashes[i].Hash = o.Hash(d.Ref.Bucket, d.Ref.Key); hashes[i].Hash != d.Hash {
+			if err := onStale(d.Ref); err != nil {
+				return err
 			}
-			found = append(found, KeyHash{Ref: d.Ref, Hash: hash})
 		}
-		s.release(r)
 	}
 
-	return found, nil
+	return nil
 }
 
-// Objects iterates over the objects of refs, using a snapshot from the start of the iteration. It
-// yields the zero object for an absent key. Unlike [Store.Get], it does not fill the row cache. If
-// refs is sorted, it is no more expensive than a scan. Iteration stops at the first error.
-func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
-	return func(yield func(object.Object, error) bool) {
-		wanted := true
-		err := s.withIterator(func(it *pebble.Iterator) error {
-			var key []byte
-			for i := 0; i < len(refs) && wanted; i++ {
-				key = keys.AppendData(key[:0], refs[i])
-				o, err := s.seekUnlessExcluded(it, key)
-				if err != nil {
-					return s.losses.partitionError("reading objects", refs[i].Partition, err)
-				}
-				wanted = yield(o, nil)
-			}
-
-			return nil
-		})
-		if err != nil && wanted {
-			yield(object.Object{}, err)
-		}
+// correctIndex writes the hash of a key's current object to its index row.
+func (s *Store) correctIndex(ref object.Ref) error {
+	r, err := s.lock(ref)
+	if err != nil {
+		return err
 	}
+	defer s.release(r)
+
+	if !r.old.Absent() && s.engine.space.Check() == nil {
+		b := s.engine.db.NewBatch()
+		setIndex(b, r, r.old.Hash(ref.Bucket, ref.Key))
+		s.engine.applyNoSync(b)
+	}
+	return nil
 }
 
 // VisitLeaves calls visit for a bucket's objects in the Merkle leaves [from, to) of a partition,
 // until visit returns false. Leaves are chosen by the hash of the whole key, so these objects are a
 // fair sample of the bucket's objects in the partition.
 func (s *Store) VisitLeaves(partition uint32, bucket string, from, to uint16, visit func(object.Entry) bool) error {
-	err := s.withIterator(func(index *pebble.Iterator) (err error) {
+	err := s.Current().withIterator(func(index *pebble.Iterator) (err error) {
 		data, err := index.Clone(pebble.CloneOptions{})
 		if err != nil {
 			return err

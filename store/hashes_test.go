@@ -31,7 +31,7 @@ func TestKeyHashes(t *testing.T) {
 		list := func(known [merkle.Leaves]uint64, readsValues bool) (sums [merkle.Leaves]uint64) {
 			t.Helper()
 			got := map[object.Ref]uint64{}
-			read, err := s.KeyHashes(1, &known, 0, func(l LeafHashes) bool {
+			read, err := s.Current().KeyHashes(1, &known, 0, func(l LeafHashes) bool {
 				for _, d := range l.Keys {
 					got[d.Ref] = d.Hash
 					sums[l.Leaf] += d.Hash
@@ -65,7 +65,7 @@ func TestObjects(t *testing.T) {
 	mustPut(t, s, testRef(2, "c"), nil, "two")
 
 	var got []string
-	for o, err := range s.Objects([]object.Ref{testRef(2, "c"), testRef(1, "a"), testRef(1, "ab")}) {
+	for o, err := range s.Current().Objects([]object.Ref{testRef(2, "c"), testRef(1, "a"), testRef(1, "ab")}) {
 		wantError(t, err, nil)
 		got = append(got, strings.Join(values(o), ""))
 	}

@@ -165,38 +165,6 @@ func (h *Hints) HasPartition(partition uint32) (bool, error) {
 	return false, nil
 }
 
-// Partitions returns the partitions in which the store has a hint for any target, in
-// ascending order. It reads each block at most once. Calling [Hints.HasPartition] for every
-// partition would instead load the same large values again and again.
-func (h *Hints) Partitions() (partitions []uint32, err error) {
-	if !h.engine.gate.enter() {
-		return nil, ErrClosed
-	}
-	defer h.engine.gate.leave()
-
-	for _, target := range h.targets() {
-		it, err := h.engine.db.NewIter(keys.RangeOptions(keys.AppendHintPrefix(nil, target, 0),
-			keys.AppendHintPrefix(nil, target, MaxPartitions)))
-		if err != nil {
-			return nil, base.Wrap("reading hints", err)
-		}
-
-		for next := uint32(0); err == nil && it.SeekGE(keys.AppendHintPrefix(nil, target, next)); {
-			var ref object.Ref
-			_, ref, err = keys.ParseHint(it.Key())
-			partitions = append(partitions, ref.Partition)
-			next = ref.Partition + 1
-		}
-
-		if err := errors.Join(err, it.Error(), it.Close()); err != nil {
-			return nil, base.Wrap("reading hints", err)
-		}
-	}
-
-	slices.Sort(partitions)
-	return slices.Compact(partitions), nil
-}
-
 // Drop deletes the key's hint for target if its [object.Object.Hash] still equals hash, and
 // reports whether it did. It does nothing if the hint is missing or has changed. The target does
 // not have to be a cluster member.

@@ -52,7 +52,7 @@ func TestObjectsBuildsAndUsesKeyFilter(t *testing.T) {
 	mustPut(t, s, present, nil, "v")
 
 	read := func(refs ...object.Ref) (found int) {
-		for o, err := range s.Objects(refs) {
+		for o, err := range s.Current().Objects(refs) {
 			if err != nil {
 				t.Fatal(err)
 			}

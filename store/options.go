@@ -120,7 +120,7 @@ type Options struct {
 	// of values in buckets with a journal. It returns the Unix epoch while the time is unknown. If
 	// nil, time.Now is used.
 	Now func() time.Time
-	// IndexHashes keeps the hashes in the index up to date, so that [Store.KeyHashes] does not have
+	// IndexHashes keeps the hashes in the index up to date, so that [View.KeyHashes] does not have
 	// to read values. It adds one row write to every update.
 	IndexHashes bool
 	// MetersUndeclared makes [Meters.Configure] create the meters of [Undeclared].

@@ -191,10 +191,9 @@ func (p *partitionStates) get(partition uint32) *partitionState {
 	return &page.Load()[partition%statePage]
 }
 
-// changed iterates over the partitions whose sum is not zero. These include all partitions that
-// have gained keys since the store was opened.
-func (p *partitionStates) changed() iter.Seq[uint32] {
-	return func(yield func(uint32) bool) {
+// all iterates over the states that have been allocated.
+func (p *partitionStates) all() iter.Seq2[uint32, *partitionState] {
+	return func(yield func(uint32, *partitionState) bool) {
 		for i := range p.pages {
 			page := p.pages[i].Load()
 			if page == nil {
@@ -202,16 +201,40 @@ func (p *partitionStates) changed() iter.Seq[uint32] {
 			}
 
 			for j := range page {
-				st := &page[j]
-				st.mu.Lock()
-				sum := st.sum
-				st.mu.Unlock()
-				if sum != (merkle.Node{}) && !yield(uint32(i*statePage+j)) {
+				if !yield(uint32(i*statePage+j), &page[j]) {
 					return
 				}
 			}
 		}
 	}
+}
+
+// changed iterates over the partitions whose sum is not zero. These include all partitions that
+// have gained keys since the store was opened.
+func (p *partitionStates) changed() iter.Seq[uint32] {
+	return func(yield func(uint32) bool) {
+		for partition, st := range p.all() {
+			st.mu.Lock()
+			sum := st.sum
+			st.mu.Unlock()
+			if sum != (merkle.Node{}) && !yield(partition) {
+				return
+			}
+		}
+	}
+}
+
+// knownRoots returns the roots that are in memory, and that no batch in flight is changing.
+func (p *partitionStates) knownRoots() map[uint32]merkle.Node {
+	roots := map[uint32]merkle.Node{}
+	for partition, st := range p.all() {
+		st.mu.Lock()
+		if st.known && st.writing == 0 {
+			roots[partition] = st.sum
+		}
+		st.mu.Unlock()
+	}
+	return roots
 }
 
 // Root returns a partition's Merkle root, which is the sum of its leaves. The root is computed once

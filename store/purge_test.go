@@ -223,7 +223,7 @@ func TestHasHintsIn(t *testing.T) {
 				t.Errorf("%s: partition %d has hints %v, %v", what, p, has, err)
 			}
 		}
-		if got, err := s.hints.Partitions(); err != nil || !slices.Equal(got, want) {
+		if got, err := s.Current().HintPartitions(); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: the hinted partitions are %v, %v", what, got, err)
 		}
 	}
@@ -256,7 +256,7 @@ func TestHintedPartitionsLoadsEachBlockOnce(t *testing.T) {
 
 	loads := func() int64 { c := s.engine.db.Metrics().BlockCache; return c.Hits + c.Misses }
 	before := loads()
-	if got, err := s.hints.Partitions(); err != nil || !slices.Equal(got, want) || loads()-before > 50 {
+	if got, err := s.Current().HintPartitions(); err != nil || !slices.Equal(got, want) || loads()-before > 50 {
 		t.Errorf("got %v, %v after loading %d blocks", got, err, loads()-before)
 	}
 }

@@ -65,7 +65,7 @@ func (g *garbage) reclaim(ctx context.Context) {
 		}
 
 		rule := g.chooseRule(isIdle)
-		err := g.compactGarbageIfChanged(ctx, rule)
+		err := errors.Join(g.freePinned(ctx, rule), g.compactGarbageIfChanged(ctx, rule))
 
 		// Pebble's own option for this, FlushDelayDeleteRange, flushes after every range deletion,
 		// however small.

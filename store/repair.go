@@ -690,6 +690,8 @@ func (e *engine) checkEdge(path string, g gap, before, after bool) error {
 // entries of rows, and the data rows of refs, that fall within the gap. Both lists must be sorted,
 // and there must be no concurrent writes.
 func (e *engine) excise(ctx context.Context, g gap, rows []keyValue, refs []object.Ref) error {
+	defer e.snapshots.suspend(errSnapshotRepair)() // A snapshot would see the gap as empty.
+
 	span := pebble.KeyRange{Start: g.start, End: g.end}
 	path := e.dir.Path("kept-rows")
 	f, err := e.opts.FS.Create(path, vfs.WriteCategoryUnspecified)

@@ -290,6 +290,7 @@ func (s *Store) stop() error {
 
 	drained := s.engine.drain()
 	s.cancel()
+	s.engine.snapshots.suspend(ErrClosed)
 	s.engine.tasks.Wait()
 	s.unregisterMetrics()
 	if !drained {

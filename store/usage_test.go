@@ -17,7 +17,7 @@ import (
 func rawBytes(t *testing.T, s *Store, kinds ...byte) (total int64) {
 	t.Helper()
 	for _, kind := range kinds {
-		wantError(t, s.withIterator(func(it *pebble.Iterator) error {
+		wantError(t, s.Current().withIterator(func(it *pebble.Iterator) error {
 			it.SetBounds([]byte{kind}, []byte{kind + 1})
 			return visitRows(it, func(key, value []byte) error {
 				total += int64(len(key) + len(value))

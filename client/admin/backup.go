@@ -42,6 +42,9 @@ type Backup struct {
 	Node      string      `json:"node"`
 	Scheduled bool        `json:"scheduled"`
 	Began     client.Time `json:"began,omitzero"`
+	// Instant is the time whose state the backup holds. It is absent if the backup is unfinished,
+	// or is not of one instant because some member ran an earlier release.
+	Instant client.Time `json:"instant,omitzero"`
 	// Updated is the time of completion or, for an unfinished backup, of the last checkpoint.
 	Updated client.Time `json:"updated,omitzero"`
 	// SelectedBuckets lists the buckets that were requested. It is empty for a backup of the whole

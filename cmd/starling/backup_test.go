@@ -25,6 +25,7 @@ func TestBackupCommands(t *testing.T) {
 		Node:              "n1",
 		Scheduled:         true,
 		Began:             at,
+		Instant:           at,
 		Updated:           at,
 		KeyID:             "k",
 		Unavailable:       []string{"n3"},

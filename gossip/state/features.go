@@ -59,6 +59,8 @@ var (
 		Number: 5, Name: "tables", Permanent: true,
 		IsNeededBy: func(r bucket.Record) bool { return r.Properties.IsTable() || IsLongName(r.Name, "") },
 	})
+	// BackupInstants lets a backup have the members hold their writes and take snapshots.
+	BackupInstants = DefineFeature(Definition{Number: 6, Name: "backup-instants"})
 )
 
 // IsLongName reports whether only a release with [Tables] can address a key. storedBucket is the

@@ -19,6 +19,7 @@ import (
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/ring/ringtest"
 	"starling/server/backup/archive"
@@ -43,6 +44,9 @@ type world struct {
 	fails map[ring.NodeID]error // the error for every request other than an inventory request
 	calls int                   // the number of requests before the event
 	event func()
+	// before, unless nil, is called before every request. delay adds to the time that one takes.
+	before func(*rpc.Endpoint)
+	delay  func(to ring.NodeID, request any) time.Duration
 }
 
 func inWorld(t *testing.T, story func(w *world)) {
@@ -62,6 +66,7 @@ func newWorld(t *testing.T) *world {
 		Buckets:        w,
 		Registers:      noRegisters{},
 		Links:          noLinks{},
+		CheckInstants:  func() error { return nil },
 		Cluster:        func() string { return "c" },
 		PeerName:       func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) },
 		Now:            time.Now,
@@ -104,9 +109,18 @@ func (w *world) newEpoch(leaving ring.NodeID) {
 func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 	i := slices.IndexFunc(w.members, func(s *Service) bool { return s.opts.Replica.Self() == call.To })
 	time.Sleep(time.Duration(1+i) * time.Millisecond) // gives concurrent requests a deterministic order
+	if w.delay != nil {
+		if err := sleep.For(ctx, w.delay(call.To, call.Request)); err != nil {
+			return err
+		}
+	}
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
+	if w.before != nil {
+		w.before(call.Method)
+	}
 
 	w.calls--
 	if w.calls == 0 {
@@ -296,7 +310,7 @@ func TestInventoryOmitsFormerOwnersWithoutKeys(t *testing.T) {
 		const formerOwner = 3
 		expect := func(state string, member int, want ...uint32) {
 			t.Helper()
-			h, err := w.members[member].handleInventory(w.t.Context(), w.epoch)
+			h, err := w.members[member].handleInventory(w.t.Context(), inventoryRequest{Epoch: w.epoch})
 			if err != nil || !slices.Equal(h.Rows, want) {
 				t.Errorf("%s: got partitions %v and error %v, want %v", state, h.Rows, err, want)
 			}

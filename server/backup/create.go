@@ -36,11 +36,14 @@ const (
 type backupRun struct {
 	*cluster
 	runID string
-	// registry is the bucket registry at the start of the run. onlyBuckets holds the stored names
-	// of the requested buckets, and is empty for all buckets.
-	registry    bucket.Registry
-	onlyBuckets []string
-	inventory   *archive.Inventory
+	// registry is the bucket registry of the instant, or of the start of the run. onlyBuckets holds
+	// the stored names of the requested buckets, and is empty for all buckets. declared holds the
+	// records for the manifest, of which the last one with a name counts.
+	registry, declared bucket.Registry
+	onlyBuckets        []string
+	inventory          *archive.Inventory
+	// isSaved is true for each partition that some pass has completed.
+	isSaved []bool
 	// due holds the names of the inherited parts that this run verifies.
 	due       map[string]bool
 	copySlots chan struct{} // A semaphore that limits how many partitions copy objects concurrently.
@@ -72,8 +75,7 @@ func (j *job) create(ctx context.Context) (err error) {
 	c := &backupRun{
 		cluster:   newCluster(j),
 		runID:     archive.NewID(now),
-		totals:    totals{},
-		dropped:   map[string]bool{},
+		isSaved:   make([]bool, j.partitions()),
 		copySlots: make(chan struct{}, workers),
 	}
 
@@ -93,10 +95,7 @@ func (j *job) create(ctx context.Context) (err error) {
 			SelectedBuckets: slices.Sorted(slices.Values(j.request.Buckets)),
 		},
 	}
-
-	for _, name := range c.manifest.SelectedBuckets {
-		c.onlyBuckets = append(c.onlyBuckets, c.registry.Find(name).StoredName())
-	}
+	c.useRegistry(c.registry)
 
 	// If only some of the buckets are missing, the others are still saved and the error is reported
 	// afterwards.
@@ -177,23 +176,13 @@ func (br *backupRun) run(ctx context.Context) error {
 
 	g, ctx := errgroup.WithContext(ctx)
 	saved := make(chan struct{})
-	g.Go(func() (err error) {
+	g.Go(func() error {
 		defer close(saved)
-		// Listing the parts can take minutes, in which the run must keep writing checkpoints.
-		if br.inventory, err = br.archive.Inventory(ctx); err != nil {
+		if err := br.saveAll(ctx); err != nil {
 			return err
 		}
 
-		err = br.runStepsLimited(ctx, maxActivePartitions, len(base), func(ctx context.Context, p int) error {
-			return br.save(ctx, uint32(p), base[p])
-		})
-		if err != nil {
-			return err
-		}
-
-		if err := br.markInDoubt(ctx); err != nil {
-			return err
-		}
+		br.markInDoubt()
 		if err := br.recordSuspects(ctx); err != nil {
 			return err
 		}
@@ -250,10 +239,8 @@ func (br *backupRun) includesBucket(stored string) bool {
 // all partitions have been saved.
 func (br *backupRun) finalizeManifest() {
 	m := &br.manifest
-	// Include buckets that were declared during the run, because restoring their objects requires
-	// their conflict mode.
 	records := map[string]bucket.Record{}
-	for _, r := range slices.Concat(br.registry.Buckets(), br.opts.Replica.Buckets().Buckets()) {
+	for _, r := range br.declared.Buckets() {
 		if br.includesBucket(r.StoredName()) {
 			if r.Link.Exists() {
 				r.Link = r.Link.Removed() // A restore needs to know only that there was a link.
@@ -318,8 +305,8 @@ func (br *backupRun) save(ctx context.Context, partition uint32, base []archive.
 		br.totals.add(stored, b.Keys, b.Bytes)
 	}
 
-	for stored := range br.totals {
-		br.dropped[stored] = br.dropped[stored] || br.opts.Replica.IsDropped(stored)
+	for stored := range br.totals { // A snapshot keeps a dropped bucket whole.
+		br.dropped[stored] = br.dropped[stored] || br.instant == nil && br.opts.Replica.IsDropped(stored)
 	}
 
 	return nil
@@ -563,7 +550,10 @@ func (b *partitionBackup) fetch(
 			r, err = b.read(ctx, v, refs[:min(len(refs), batchKeys)], func(p uint32) (locations, error) {
 				return from(v, p)
 			})
-			return err
+			if err != nil {
+				return err
+			}
+			return b.concludeTransactions(ctx, v, refs, r.objects)
 		})
 		if err != nil {
 			return err

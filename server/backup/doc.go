@@ -16,4 +16,6 @@
 //     key as restored or merged only after a quorum has stored the result.
 //  6. Encryption keys and credentials never leave package archive.
 //  7. No goroutine runs without a job or a schedule, or after [Service.Run] has returned.
+//  8. A manifest has an instant only if its last pass has compared every partition with the
+//     snapshots of that instant, and has read all of them from the same members.
 package backup

@@ -3,7 +3,6 @@ package backup
 // This file marks the keys that the cluster may have lost writes of, and reports them in a restore.
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -67,20 +66,14 @@ func (s *Service) lostKeys() (named []object.Ref, partitions []uint32) {
 	return named, slices.Compact(partitions)
 }
 
-// markInDoubt records in the manifest which keys were in doubt at any time during the run. It is
-// called after all partitions have been saved.
-func (br *backupRun) markInDoubt(ctx context.Context) error {
-	// Take another inventory, because the loss of a key does not invalidate the previous one.
-	br.latest = nil
-	if err := br.step(ctx, func(*inventory) error { return nil }); err != nil {
-		return err
-	}
-
+// markInDoubt records in the manifest which keys were in doubt in any inventory that the backup
+// has used. It is called after all partitions have been saved.
+func (br *backupRun) markInDoubt() {
 	br.mu.Lock()
 	defer br.mu.Unlock()
 
 	d, m := br.losses, &br.manifest
-	if !slices.ContainsFunc(br.opts.Replica.Buckets().Linearizable(), br.includesBucket) {
+	if !slices.ContainsFunc(br.declared.Linearizable(), br.includesBucket) {
 		clear(d.linearizable)
 	}
 
@@ -100,7 +93,6 @@ func (br *backupRun) markInDoubt(ctx context.Context) error {
 	m.PartitionsInDoubt = len(d.partitions) + len(d.linearizable)
 	m.KeysInDoubt = len(m.Doubts.Keys)
 	br.noteInDoubt(m.Backup, "See starling doctor.")
-	return nil
 }
 
 // noteInDoubt adds a note if the backup has keys in doubt, followed by advice.

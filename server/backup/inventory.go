@@ -83,7 +83,21 @@ type inventory struct {
 	members map[ring.NodeID]holdings
 	// missed maps each unavailable member to the reason why it is unavailable.
 	missed map[ring.NodeID]error
+	// snapshot is the ID of the snapshots that the inventory describes, or 0 for the current rows.
+	snapshot uint64
 }
+
+// version returns the version of a partition for a request, given the hash that a read of the
+// current rows needs. See [holdRequest].
+func (i *inventory) version(partition uint32, hash func(ring.Placement) uint64) ring.PartitionVersion {
+	pv := ring.PartitionVersion{Partition: partition}
+	if i.snapshot == 0 {
+		pv.PlacementHash = hash(i.view.Placement(int(partition)))
+	}
+	return pv
+}
+
+func placementHash(pl ring.Placement) uint64 { return pl.Hash }
 
 // The kinds of location that may store a key, in the order in which they must be read. See
 // invariant 1 in the package comment.
@@ -144,6 +158,11 @@ func (i *inventory) require(partition uint32, q ring.Quorum) error {
 // cluster gives a job access to the members. It is safe for concurrent use.
 type cluster struct {
 	*job
+	// instant, unless it is nil, is the inventory of all steps. spoiled counts the instants that
+	// each member has made fail. Both change only while no step runs.
+	instant *instant
+	spoiled map[ring.NodeID]int
+
 	sem chan struct{} // A lock that is held while taking an inventory. It guards the fields below.
 
 	latest   *inventory
@@ -162,6 +181,7 @@ type exclusion struct {
 func newCluster(j *job) *cluster {
 	return &cluster{
 		job:      j,
+		spoiled:  map[ring.NodeID]int{},
 		sem:      make(chan struct{}, 1),
 		excluded: map[ring.NodeID]exclusion{},
 		missed:   map[string]bool{},
@@ -174,19 +194,11 @@ func (c *cluster) lock() (unlock func()) {
 	return func() { <-c.sem }
 }
 
-// takeInventory returns an inventory for the current ring view. It reuses the previous inventory if
-// that is still valid.
-func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
-	defer c.lock()()
-	view := c.opts.Replica.View()
-	if v := c.latest; v != nil && v.view == view && (len(v.missed) == 0 || time.Since(v.at) < inventoryRetryInterval) {
-		return v, nil
-	}
-
-	v := &inventory{view: view, members: map[ring.NodeID]holdings{}, missed: map[ring.NodeID]error{}}
-
-	var ids []ring.NodeID
-	for _, m := range view.Ring().Members() {
+// newInventory returns an inventory of the current ring view that has no holdings yet, and the
+// members to ask for theirs.
+func (c *cluster) newInventory() (v *inventory, ids []ring.NodeID) {
+	v = &inventory{view: c.opts.Replica.View(), members: map[ring.NodeID]holdings{}, missed: map[ring.NodeID]error{}}
+	for _, m := range v.view.Ring().Members() {
 		switch s := c.excluded[m.ID]; {
 		case time.Now().Before(s.until):
 			v.missed[m.ID] = s.cause
@@ -196,9 +208,25 @@ func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
 			ids = append(ids, m.ID)
 		}
 	}
+	return v, ids
+}
 
-	responses, errs := callMembers(ctx, c.Service, inventoryMethod, ids, func(ring.NodeID) uint64 {
-		return view.Epoch()
+// takeInventory returns the inventory of c.instant, or one for the current ring view. It reuses the
+// previous inventory if that is still valid.
+func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
+	if c.instant != nil {
+		return c.instant.inventory, nil
+	}
+
+	defer c.lock()()
+	view := c.opts.Replica.View()
+	if v := c.latest; v != nil && v.view == view && (len(v.missed) == 0 || time.Since(v.at) < inventoryRetryInterval) {
+		return v, nil
+	}
+
+	v, ids := c.newInventory()
+	responses, errs := callMembers(ctx, c.Service, inventoryMethod, ids, func(ring.NodeID) inventoryRequest {
+		return inventoryRequest{Epoch: v.view.Epoch()}
 	})
 
 	for i, id := range ids {
@@ -218,7 +246,7 @@ func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
 }
 
 // step calls do with an inventory. If do fails because of a member, step retries it with a fresh
-// inventory.
+// inventory. An instant has only one, so a member that keeps failing causes a [lostInstantError].
 func (c *cluster) step(ctx context.Context, do func(*inventory) error) error {
 	failures := map[ring.NodeID]int{}
 	return c.retry(ctx, func() error {
@@ -228,7 +256,7 @@ func (c *cluster) step(ctx context.Context, do func(*inventory) error) error {
 		}
 
 		failed, _ := errors.AsType[*memberError](err)
-		if failed != nil && errors.Is(failed, replica.ErrStaleRing) {
+		if failed != nil && errors.Is(failed, replica.ErrStaleRing) && c.instant == nil {
 			c.refresh(ctx, failed.id)
 			failed = nil
 		}
@@ -245,6 +273,9 @@ func (c *cluster) step(ctx context.Context, do func(*inventory) error) error {
 			clear(c.excluded)
 		case failed != nil:
 			failures[failed.id]++
+			if failures[failed.id] >= maxFailures && c.instant != nil {
+				return &lostInstantError{failed}
+			}
 			if failures[failed.id] >= maxFailures {
 				c.excluded[failed.id] = exclusion{time.Now().Add(exclusionPeriod), failed}
 			}

@@ -23,7 +23,9 @@ func (s *Service) NameLostKeys(
 ) (keys []object.Ref, partitions []int) {
 	v := s.opts.Replica.View()
 	ids := s.members(func(id ring.NodeID) bool { return !slices.Contains(skip, id) })
-	replies, errs := callMembers(ctx, s, inventoryMethod, ids, func(ring.NodeID) uint64 { return v.Epoch() })
+	replies, errs := callMembers(ctx, s, inventoryMethod, ids, func(ring.NodeID) inventoryRequest {
+		return inventoryRequest{Epoch: v.Epoch()}
+	})
 	if slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
 		return nil, slices.Collect(maps.Keys(affected))
 	}

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"math"
 	"slices"
 
@@ -15,7 +14,6 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/merkle"
-	"starling/store/object"
 	"starling/store/replica"
 )
 
@@ -25,16 +23,24 @@ func (s *Service) Handlers() []rpc.Handler {
 		inventoryMethod.Handle(s.handleInventory), rootMethod.Handle(s.handleRoot),
 		keysMethod.Handle(s.handleKeys), hintsMethod.Handle(s.handleHints),
 		readMethod.Handle(s.handleRead), writeMethod.Handle(s.handleWrite), jobsMethod.Handle(s.handleJobs),
+		holdMethod.Handle(s.handleHold), releaseMethod.Handle(s.handleRelease), renewMethod.Handle(s.handleRenew),
 	}
 }
 
-func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings, err error) {
-	v := s.opts.Replica.View()
+func (s *Service) handleInventory(ctx context.Context, q inventoryRequest) (h holdings, err error) {
+	v, rows := s.opts.Replica.View(), s.opts.Replica.Current()
+	if q.Snapshot != 0 {
+		k, err := s.snapshots.find(q.Snapshot)
+		if err != nil {
+			return h, err
+		}
+		v, rows = k.placements, k.View
+	}
 	if v == nil {
 		return h, replica.ErrNoView
 	}
 
-	h.Hints, err = s.opts.Replica.Hints().Partitions()
+	h.Hints, err = rows.HintPartitions()
 	for p := range uint32(v.Ring().Config().Partitions) {
 		if ctx.Err() != nil { // The job will retry, and its abandoned requests must not accumulate.
 			return holdings{}, ctx.Err()
@@ -45,7 +51,7 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 		if err != nil {
 			h.Hints = append(h.Hints, p)
 		}
-		if pl := v.Placement(int(p)); s.mayHaveKeys(pl) && s.hasPartition(pl) {
+		if pl := v.Placement(int(p)); s.mayHaveKeys(rows, pl) && (q.Snapshot != 0 || s.hasPartition(pl)) {
 			h.Rows = append(h.Rows, p)
 		}
 	}
@@ -53,9 +59,9 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 	h.LostKeys, h.LostPartitions = s.lostKeys()
 	// Check the epoch last, because a member that started leaving during the scan may already have
 	// handed off its hints.
-	if localEpoch := s.opts.Replica.View().Epoch(); localEpoch != epoch {
+	if localEpoch := s.opts.Replica.View().Epoch(); localEpoch != q.Epoch && q.Snapshot == 0 {
 		return holdings{}, fmt.Errorf("%w: local epoch is %d, request has %d",
-			replica.ErrStaleRing, localEpoch, epoch)
+			replica.ErrStaleRing, localEpoch, q.Epoch)
 	}
 	return h, nil
 }
@@ -67,13 +73,13 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 // steps of a job, and a job takes a new inventory whenever it finds that a former owner has dropped
 // a partition.
 //
-// Reads must still call hasPartition. A drop deletes the rows before it resets the root, so a read
-// that checked only the root could report dropped keys as absent.
-func (s *Service) mayHaveKeys(pl ring.Placement) bool {
+// Reads of the current rows must still call hasPartition. A drop deletes the rows before it resets
+// the root, so a read that checked only the root could report dropped keys as absent.
+func (s *Service) mayHaveKeys(rows store.View, pl ring.Placement) bool {
 	if pl.IsReplica(s.opts.Replica.Self()) {
 		return true
 	}
-	root, err := s.opts.Replica.Root(uint32(pl.Partition))
+	root, err := rows.Root(uint32(pl.Partition))
 	return root.Keys > 0 || err != nil
 }
 
@@ -98,11 +104,21 @@ func (s *Service) canReadHashes(pl ring.Placement, layout uint64) bool {
 	return pl.LayoutHash() == layout && s.hasPartition(pl)
 }
 
-// withPlacementCheck runs read. It returns [replica.ErrStaleRing] unless valid is true for every
-// partition version both before and after the read.
-func (s *Service) withPlacementCheck(
-	valid func(ring.Placement, uint64) bool, versions []ring.PartitionVersion, read func() error,
+// withRows calls read with the rows of a snapshot, or with the current rows if snapshot is 0. In
+// that case, it returns [replica.ErrStaleRing] unless valid is true for every partition version
+// both before and after the read.
+func (s *Service) withRows(
+	snapshot uint64, valid func(ring.Placement, uint64) bool, versions []ring.PartitionVersion,
+	read func(store.View) error,
 ) error {
+	if snapshot != 0 {
+		k, err := s.snapshots.find(snapshot)
+		if err != nil {
+			return err
+		}
+		return read(k.View)
+	}
+
 	check := func() error {
 		for _, c := range versions {
 			if pl, err := s.opts.Replica.Placement(c.Partition); err != nil {
@@ -117,13 +133,13 @@ func (s *Service) withPlacementCheck(
 	if err := check(); err != nil {
 		return err
 	}
-	err := read()
+	err := read(s.opts.Replica.Current())
 	return errors.Join(err, check())
 }
 
-func (s *Service) handleRoot(_ context.Context, layout ring.PartitionVersion) (sum uint64, err error) {
-	err = s.withPlacementCheck(s.canReadHashes, []ring.PartitionVersion{layout}, func() error {
-		root, err := s.opts.Replica.Root(layout.Partition)
+func (s *Service) handleRoot(_ context.Context, q rootRequest) (sum uint64, err error) {
+	err = s.withRows(q.Snapshot, s.canReadHashes, []ring.PartitionVersion{q.Layout}, func(rows store.View) error {
+		root, err := rows.Root(q.Layout.Partition)
 		sum = root.Sum
 		return err
 	})
@@ -150,8 +166,9 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 		return true
 	}
 
-	err := s.withPlacementCheck(s.canReadHashes, []ring.PartitionVersion{q.Layout}, func() (err error) {
-		page.ReadBytes, err = s.opts.Replica.KeyHashes(q.Layout.Partition, &q.Known, q.FirstLeaf, add)
+	versions := []ring.PartitionVersion{q.Layout}
+	err := s.withRows(q.Snapshot, s.canReadHashes, versions, func(rows store.View) (err error) {
+		page.ReadBytes, err = rows.KeyHashes(q.Layout.Partition, &q.Known, q.FirstLeaf, add)
 		return err
 	})
 
@@ -159,43 +176,25 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 }
 
 func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage, err error) {
-	err = s.withPlacementCheck(canReadHints, []ring.PartitionVersion{q.Partition}, func() error {
-		for _, t := range s.opts.Replica.Hints().Totals() {
-			after := object.Ref{Partition: q.Partition.Partition}
-			if order := q.Target.Compare(t.Target); order > 0 || len(page.Refs) > 0 {
-				continue
-			} else if order == 0 {
-				after = q.After
-			}
-
-			for h, err := range s.opts.Replica.Hints().Scan(t.Target, after) {
-				if err != nil {
-					return err
-				}
-				if h.Ref.Partition != q.Partition.Partition || len(page.Refs) == min(batchKeys, s.pageBytes/keyCost) {
-					break
-				}
-				page.Target = t.Target
-				page.Refs = append(page.Refs, h.Ref)
-			}
-		}
-
-		return nil
+	limit := min(batchKeys, s.pageBytes/keyCost)
+	err = s.withRows(q.Snapshot, canReadHints, []ring.PartitionVersion{q.Partition}, func(rows store.View) (err error) {
+		page.Target, page.Refs, err = rows.HintedKeys(q.Partition.Partition, q.Target, q.After, limit)
+		return err
 	})
 
 	return page, err
 }
 
 func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error) {
-	valid, objects := s.canReadRows, s.opts.Replica.Objects(q.Refs)
+	valid, objects := s.canReadRows, store.View.Objects
 	if q.Hints {
-		valid, objects = canReadHints, s.mergedHints(q.Refs)
+		valid, objects = canReadHints, store.View.MergedHints
 	}
 
 	page := readPage{Pressure: int(math.Ceil(min(s.opts.Pressure(), 1) * fullPressure))}
 	size := 0
-	err := s.withPlacementCheck(valid, q.Partitions, func() error {
-		for o, err := range objects {
+	err := s.withRows(q.Snapshot, valid, q.Partitions, func(rows store.View) error {
+		for o, err := range objects(rows, q.Refs) {
 			page.Objects = append(page.Objects, o)
 			size += o.Size()
 			if err != nil || size >= s.pageBytes {
@@ -218,22 +217,6 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 	}
 
 	return page, err
-}
-
-// mergedHints returns an iterator that yields, for each key, the merge of all its hints.
-func (s *Service) mergedHints(refs []object.Ref) iter.Seq2[object.Object, error] {
-	return func(yield func(object.Object, error) bool) {
-		for _, ref := range refs {
-			var o object.Object
-			hints, err := s.opts.Replica.Hints().ForKey(ref)
-			for _, h := range hints {
-				o = object.Merge(o, h.Object)
-			}
-			if !yield(o, err) {
-				return
-			}
-		}
-	}
 }
 
 func (s *Service) handleWrite(_ context.Context, q writeRequest) (_ struct{}, err error) {

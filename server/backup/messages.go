@@ -14,9 +14,9 @@ import (
 
 var (
 	inventoryMethod = rpc.NewMethod(55, "backup_inventory", rpc.Bulk,
-		rpc.Message(codeNumber), rpc.Message(codeHoldings))
+		rpc.Message(codeInventoryRequest), rpc.Message(codeHoldings))
 	rootMethod = rpc.NewMethod(56, "backup_root", rpc.Bulk,
-		rpc.Message((*codec.Codec).PartitionVersion), rpc.Message(codeNumber))
+		rpc.Message(codeRootRequest), rpc.Message(codeNumber))
 	keysMethod = rpc.NewMethod(
 		57, "backup_keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage),
 	).WithReplyCheck(checkKeys)
@@ -28,6 +28,10 @@ var (
 	writeMethod = rpc.NewMethod(60, "backup_write", rpc.Bulk, rpc.Message(codeWriteRequest), rpc.None)
 	// The request is the ID of a job to cancel, or empty. The response is the node's jobs in JSON.
 	jobsMethod = rpc.NewMethod(61, "backup_jobs", rpc.Interactive, rpc.Message(codeText), rpc.Message(codeText))
+	holdMethod = rpc.NewMethod(62, "backup_hold", rpc.Interactive, rpc.Message(codeHoldRequest), rpc.None)
+	// The request is the ID of the snapshot.
+	releaseMethod = rpc.NewMethod(63, "backup_release", rpc.Interactive, rpc.Message(codeNumber), rpc.None)
+	renewMethod   = rpc.NewMethod(64, "backup_renew", rpc.Interactive, rpc.Message(codeRenewRequest), rpc.None)
 )
 
 const (
@@ -41,6 +45,32 @@ const (
 	// fullPressure is the fixed-point encoding of a pressure of 1.
 	fullPressure = 1024
 )
+
+// holdRequest makes a member hold its writes for up to LimitMS milliseconds, and take a snapshot
+// with the given ID. Map is the [mapDigest] that the member must have. Without an ID, the request
+// is a probe: the member resumes its writes at once.
+//
+// A request to read names a snapshot in its field Snapshot, or is for the current rows if that is
+// 0. With a snapshot, its epoch and placement hashes are 0. A member that has been downgraded since
+// the hold ignores the new field, and thus rejects the request.
+type holdRequest struct {
+	Snapshot, Map uint64
+	LimitMS       int
+}
+
+// renewRequest renews the lease of a snapshot, or closes the snapshot if IsDone is true.
+type renewRequest struct {
+	Snapshot uint64
+	IsDone   bool
+}
+
+type inventoryRequest struct{ Epoch, Snapshot uint64 }
+
+// rootRequest requests the sum of a partition's Merkle root. See keysRequest for Layout.
+type rootRequest struct {
+	Layout   ring.PartitionVersion
+	Snapshot uint64
+}
 
 // holdings is the response to an inventory request. Partitions are listed in ascending order.
 type holdings struct {
@@ -63,7 +93,8 @@ type keysRequest struct {
 	Known     [merkle.Leaves]uint64
 	FirstLeaf uint16
 	// Buckets holds the stored names of the buckets to list, or is empty for all buckets.
-	Buckets []string
+	Buckets  []string
+	Snapshot uint64
 }
 
 type keysPage struct {
@@ -79,6 +110,7 @@ type hintsRequest struct {
 	Partition ring.PartitionVersion
 	Target    ring.NodeID
 	After     object.Ref
+	Snapshot  uint64
 }
 
 // hintsPage holds hinted keys for a single target node. An empty page ends the listing.
@@ -95,7 +127,8 @@ type readRequest struct {
 	Hints      bool
 	// Known lists the versions of some keys that the sender has already read. The response may
 	// omit their values.
-	Known []knownVersions
+	Known    []knownVersions
+	Snapshot uint64
 }
 
 // knownVersions holds the version vector of the key at Index in a request's Refs.
@@ -121,6 +154,27 @@ type writeRequest struct {
 func codeNumber(c *codec.Codec, n *uint64) { c.Fixed(1, n) }
 func codeText(c *codec.Codec, s *string)   { c.Text(1, s, 4<<20) }
 
+func codeHoldRequest(c *codec.Codec, q *holdRequest) {
+	c.Fixed(1, &q.Snapshot)
+	c.Fixed(2, &q.Map)
+	codec.Count(c, 3, &q.LimitMS, uint64(maxHold.Milliseconds()))
+}
+
+func codeRenewRequest(c *codec.Codec, q *renewRequest) {
+	c.Fixed(1, &q.Snapshot)
+	c.Flag(2, &q.IsDone)
+}
+
+func codeInventoryRequest(c *codec.Codec, q *inventoryRequest) {
+	c.Fixed(1, &q.Epoch)
+	c.Fixed(2, &q.Snapshot)
+}
+
+func codeRootRequest(c *codec.Codec, q *rootRequest) {
+	c.PartitionVersion(&q.Layout)
+	c.Fixed(3, &q.Snapshot)
+}
+
 func codeHoldings(c *codec.Codec, h *holdings) {
 	codec.Packed(c, 1, &h.Hints, ring.MaxPartitions)
 	codec.Packed(c, 2, &h.Rows, ring.MaxPartitions)
@@ -135,6 +189,7 @@ func codeKeysRequest(c *codec.Codec, q *keysRequest) {
 	}
 	codec.Number(c, 4, &q.FirstLeaf, merkle.Leaves-1)
 	c.Texts(5, &q.Buckets, maxBuckets)
+	c.Fixed(6, &q.Snapshot)
 }
 
 func codeKeysPage(c *codec.Codec, p *keysPage) {
@@ -164,6 +219,7 @@ func codeHintsRequest(c *codec.Codec, q *hintsRequest) {
 	c.PartitionVersion(&q.Partition)
 	c.ID(3, &q.Target)
 	codec.One(c, 4, &q.After, (*codec.Codec).Ref)
+	c.Fixed(5, &q.Snapshot)
 }
 
 func codeHintsPage(c *codec.Codec, p *hintsPage) {
@@ -179,6 +235,7 @@ func codeReadRequest(c *codec.Codec, q *readRequest) {
 		codec.Count(c, 1, &k.Index, batchKeys-1)
 		c.Vector(2, &k.Vector)
 	})
+	c.Fixed(5, &q.Snapshot)
 }
 
 func codeReadPage(c *codec.Codec, p *readPage) {

@@ -18,7 +18,7 @@ func messages() []rpctest.Message {
 
 	o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
 	return []rpctest.Message{
-		rpctest.Of("inventory-request", 3, inventoryMethod.Request),
+		rpctest.Of("inventory-request", inventoryRequest{Epoch: 3, Snapshot: 1}, inventoryMethod.Request),
 		rpctest.Of(
 			"inventory-reply",
 			holdings{
@@ -29,10 +29,12 @@ func messages() []rpctest.Message {
 			},
 			inventoryMethod.Reply,
 		),
-		rpctest.Of("root-request", claim, rootMethod.Request),
+		rpctest.Of("root-request", rootRequest{Layout: claim, Snapshot: 1}, rootMethod.Request),
 		rpctest.Of(
 			"keys-request",
-			keysRequest{Layout: claim, Known: [merkle.Leaves]uint64{5}, FirstLeaf: 9, Buckets: []string{"b"}},
+			keysRequest{
+				Layout: claim, Known: [merkle.Leaves]uint64{5}, FirstLeaf: 9, Buckets: []string{"b"}, Snapshot: 1,
+			},
 			keysMethod.Request,
 		),
 		rpctest.Of(
@@ -45,7 +47,7 @@ func messages() []rpctest.Message {
 			keysMethod.Reply,
 		),
 		rpctest.Of("hints-request",
-			hintsRequest{Partition: claim, Target: ring.NodeID{1}, After: ref}, hintsMethod.Request),
+			hintsRequest{Partition: claim, Target: ring.NodeID{1}, After: ref, Snapshot: 1}, hintsMethod.Request),
 		rpctest.Of("hints-reply", hintsPage{Target: ring.NodeID{1}, Refs: []object.Ref{ref}}, hintsMethod.Reply),
 		rpctest.Of(
 			"read-request",
@@ -54,6 +56,7 @@ func messages() []rpctest.Message {
 				Refs:       []object.Ref{ref},
 				Hints:      true,
 				Known:      []knownVersions{{Index: 1, Vector: o.Vector}},
+				Snapshot:   1,
 			},
 			readMethod.Request,
 		),
@@ -64,6 +67,9 @@ func messages() []rpctest.Message {
 			writeRequest{Partitions: []ring.PartitionVersion{claim}, Entries: []object.Entry{{Ref: ref, Object: o}}},
 			writeMethod.Request,
 		),
+		rpctest.Of("hold-request", holdRequest{Snapshot: 1, Map: 2, LimitMS: 150}, holdMethod.Request),
+		rpctest.Of("release-request", 1, releaseMethod.Request),
+		rpctest.Of("renew-request", renewRequest{Snapshot: 1, IsDone: true}, renewMethod.Request),
 		rpctest.Of("jobs", "[]", jobsMethod.Reply),
 	}
 }

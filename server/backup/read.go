@@ -86,16 +86,17 @@ func (c *cluster) list(
 		}
 
 		keys = map[object.Ref]uint64{}
-		pl := v.view.Placement(int(partition))
+		hints := hintsRequest{Partition: v.version(partition, placementHash), Snapshot: v.snapshot}
 		for _, id := range slices.Concat(at[leavingHints], at[otherHints]) {
-			if err := c.listHints(ctx, id, pl.PartitionVersion(), leaves, keys); err != nil {
+			if err := c.listHints(ctx, id, hints, leaves, keys); err != nil {
 				return err
 			}
 		}
 
 		q := keysRequest{
-			Layout:  ring.PartitionVersion{Partition: partition, PlacementHash: pl.LayoutHash()},
-			Buckets: onlyBuckets,
+			Layout:   v.version(partition, ring.Placement.LayoutHash),
+			Buckets:  onlyBuckets,
+			Snapshot: v.snapshot,
 		}
 
 		return c.listRows(ctx, slices.Concat(at[replicaRows], at[formerRows]), q, leaves, *known, keys)
@@ -106,10 +107,10 @@ func (c *cluster) list(
 
 // listHints marks every key in leaves for which a member stores a hint as disputed.
 func (c *cluster) listHints(
-	ctx context.Context, id ring.NodeID, pv ring.PartitionVersion, leaves *leafRange, keys map[object.Ref]uint64,
+	ctx context.Context, id ring.NodeID, q hintsRequest, leaves *leafRange, keys map[object.Ref]uint64,
 ) error {
 	var sizes leafSizes
-	for q := (hintsRequest{Partition: pv}); ; {
+	for {
 		page, err := callMember(ctx, c.Service, hintsMethod, id, q)
 		if err != nil || len(page.Refs) == 0 {
 			return err
@@ -138,7 +139,7 @@ func (c *cluster) listRows(
 	ctx context.Context, ids []ring.NodeID, q keysRequest, leaves *leafRange, first listing, keys map[object.Ref]uint64,
 ) error {
 	roots, errs := callMembers(ctx, c.Service, rootMethod, ids,
-		func(ring.NodeID) ring.PartitionVersion { return q.Layout })
+		func(ring.NodeID) rootRequest { return rootRequest{q.Layout, q.Snapshot} })
 	if err := cmp.Or(errs...); err != nil {
 		return err
 	}
@@ -261,7 +262,7 @@ func (c *cluster) read(
 
 		ids := slices.Collect(maps.Keys(requested))
 		pages, errs := callMembers(ctx, c.Service, readMethod, ids, func(id ring.NodeID) readRequest {
-			q := readRequest{Hints: round.location < replicaRows}
+			q := readRequest{Hints: round.location < replicaRows, Snapshot: v.snapshot}
 			for _, i := range requested[id] {
 				if r.objects[i].Size() > bulkThreshold {
 					q.Known = append(q.Known, knownVersions{
@@ -343,7 +344,7 @@ func (i *inventory) appendVersion(versions []ring.PartitionVersion, ref object.R
 	if n := len(versions); n > 0 && versions[n-1].Partition == ref.Partition {
 		return versions
 	}
-	return append(versions, i.view.Placement(int(ref.Partition)).PartitionVersion())
+	return append(versions, i.version(ref.Partition, placementHash))
 }
 
 // recordPage records the size and pressure of a page, and returns its cost for the rate limiter.

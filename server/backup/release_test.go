@@ -111,7 +111,9 @@ func (s *upgradedSite) ChangeBuckets(
 ) (bucket.Registry, []ring.NodeID, error) {
 	next, err := change(s.runner.opts.Replica.Buckets())
 	if err == nil {
-		s.runner.opts.Replica.SetBuckets(next)
+		for _, m := range append(s.members, s.runner) {
+			m.opts.Replica.SetBuckets(next)
+		}
 	}
 	return next, nil, err
 }
@@ -247,7 +249,7 @@ func TestConversionIsReported(t *testing.T) {
 	withOldBackups(t, func(s *upgradedSite) {
 		const note = "Bucket best had conflicts=max, which no longer exists"
 		job := s.succeeds(admin.BackupRequest{Kind: admin.JobRestore, Buckets: []string{"plain"}})
-		if job.Notes != nil {
+		if len(job.Notes) != 1 || !strings.Contains(job.Notes[0], "not of one instant") {
 			s.t.Errorf("the restore of another bucket has the notes %q", job.Notes)
 		}
 		if s.release == "621a00f9" { // It no longer had the mode.

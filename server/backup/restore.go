@@ -83,6 +83,9 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 
 	r.noteEarlyLeases(ctx, known)
 	r.beginSummary()
+	if m.Instant.IsZero() {
+		r.addNote("This backup is not of one instant, because an earlier release took part in it. %s", notOneInstant)
+	}
 	r.noteInDoubt(m.Backup, "A rewind does not delete them.")
 
 	// The users come last, so that the applications find their data when their tokens start to

@@ -63,6 +63,8 @@ type Options struct {
 	Links      Links
 	// Users is nil if security is off.
 	Users Users
+	// CheckInstants returns an error while some member's release cannot take part in an instant.
+	CheckInstants func() error
 	// Cluster returns the cluster ID. It must be valid once Run is called.
 	Cluster  func() string
 	PeerName func(ring.NodeID) string
@@ -87,6 +89,7 @@ type Service struct {
 	limiter   *rateLimiter
 	pageBytes int // Tests use a smaller value.
 	health    atomic.Pointer[Health]
+	snapshots keptSnapshots
 
 	jobsMu sync.Mutex // Guards the fields below.
 	open   bool       // New jobs are accepted.

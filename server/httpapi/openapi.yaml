@@ -5044,6 +5044,7 @@ components:
         node: {type: string, description: '`cluster` is the ID of the cluster that was backed up. `node` is the name of the member that took the backup.'}
         scheduled: {type: boolean}
         began: {type: string, format: date-time}
+        instant: {type: string, format: date-time, description: '`instant` is the time whose state the backup holds. It is absent if the backup is unfinished, or is not of one instant because some member ran an earlier release.'}
         updated: {type: string, format: date-time, description: '`updated` is the time of completion or, for an unfinished backup, of the last checkpoint.'}
         only: {type: array, description: '`only` lists the buckets that were requested. It is omitted for a backup of the whole cluster.', items: {type: string}}
         key_id: {type: string, description: '`key_id` identifies the encryption key, if the backup is encrypted. It is not secret.'}

@@ -19,6 +19,8 @@
 //  6. After [Replica.SetPrepared] returns, [Replica.Update], [Replica.PutHint] and
 //     [Replica.MergeVote] create no new versions in a suspended bucket. Other merges continue, so
 //     that a suspended bucket does not block handoff, transfers or anti-entropy.
+//  7. From the return of [Replica.Hold] until the hold ends, no write passes the gate. The store
+//     then gains no data, although it may still delete hints, expired values and dropped buckets.
 //
 // # Dropped buckets
 //

@@ -45,6 +45,7 @@ type Replica struct {
 	// gate is read-locked while a write checks its placement hash and is applied. It is
 	// write-locked while the view or the buckets change.
 	gate     sync.RWMutex
+	holds    holds
 	view     atomic.Pointer[ring.View]
 	buckets  atomic.Pointer[bucket.Registry]
 	prepared atomic.Pointer[bucket.Prepared]
@@ -236,7 +237,7 @@ func StaleRingError(partition uint32) error {
 // [ErrStaleRing] if placementHash is not current, and [ErrGone] if the bucket has been dropped. do
 // must not call the Replica's write methods.
 func (r *Replica) WithPlacement(ref object.Ref, placementHash uint64, do func() error) error {
-	r.gate.RLock()
+	r.enterGate()
 	defer r.gate.RUnlock()
 	if _, err := r.checkWrite(ref, placementHash); err != nil {
 		return err
@@ -289,7 +290,7 @@ func (r *Replica) Apply(writes []Write) {
 
 func (r *Replica) applyGroup(writes []Write) {
 	accepted := make([]*store.Write, 0, len(writes))
-	r.gate.RLock()
+	r.enterGate()
 	defer r.gate.RUnlock()
 
 	for i := range writes {
@@ -357,7 +358,7 @@ func (r *Replica) UpdateHint(
 func (r *Replica) write(
 	ref object.Ref, placementHash uint64, target ring.NodeID, write func() (object.WriteResult, error),
 ) (object.WriteResult, error) {
-	r.gate.RLock()
+	r.enterGate()
 	defer r.gate.RUnlock()
 	if err := r.checkTarget(ref, placementHash, target); err != nil {
 		return object.WriteResult{}, err
@@ -452,7 +453,7 @@ func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 
 // withDroppable calls drop under the gate, provided that the partition may be dropped.
 func (r *Replica) withDroppable(partition uint32, placementHash uint64, drop func() error) error {
-	r.gate.RLock()
+	r.enterGate()
 	defer r.gate.RUnlock()
 
 	pl, err := r.Placement(partition)

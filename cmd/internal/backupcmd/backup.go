@@ -98,11 +98,13 @@ func newBackupCreateCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create [TARGET]",
 		Short: "Back up a running cluster",
-		Long: `Back up every write that was acknowledged before this command started. Backups are
-incremental: only the changes since the last backup in TARGET are uploaded, even
-if that backup was interrupted. If the node that runs the backup fails, another
-node with access to TARGET resumes it. If the cluster reports lost data, the command
-saves what is left, and fails.
+		Long: `Back up the cluster as it is at one instant after this command has started. The
+backup has each transaction whole or not at all.
+
+Backups are incremental: only the changes since the last backup in TARGET are
+uploaded, even if that backup was interrupted. If the node that runs the backup
+fails, another node with access to TARGET resumes it. If the cluster reports lost
+data, the command saves what is left, and fails.
 
 TARGET must be allowed by the nodes' backup_targets setting, and defaults to the
 first target in it.`,
@@ -125,6 +127,9 @@ func newBackupLsCommand(a *cli.App) *cobra.Command {
 		Short: "List the backups in a target",
 		Long: `List the backups in a target, oldest first. SIZE is the total size of the files
 that a backup needs. NEW is the size of the files that it added to the target.
+INSTANT is the time whose state it holds. A backup has none if it was taken while
+a member ran an earlier release.
+
 A backup is "damaged" if a job has found one of its files missing or damaged.`,
 		Example: `  starling backup ls /mnt/backups`,
 		Args:    optionalTargetArgs,
@@ -138,10 +143,10 @@ A backup is "damaged" if a job has found one of its files missing or damaged.`,
 				return err
 			}
 
-			t := cli.NewTable("ID", "STATE", "CLUSTER", "BUCKETS", "KEYS", "SIZE", "NEW", "REMARKS")
+			t := cli.NewTable("ID", "STATE", "CLUSTER", "BUCKETS", "KEYS", "SIZE", "NEW", "INSTANT", "REMARKS")
 			for _, b := range list.Backups {
 				if !hasContents(b) {
-					t.Add(cli.Amber, b.ID, string(b.State), "-", "-", "-", "-", "-", b.Error)
+					t.Add(cli.Amber, b.ID, string(b.State), "-", "-", "-", "-", "-", "-", b.Error)
 					continue
 				}
 
@@ -150,9 +155,14 @@ A backup is "damaged" if a job has found one of its files missing or damaged.`,
 					color = cli.Red
 				}
 
+				instant := "-"
+				if !b.Instant.IsZero() {
+					instant = b.Instant.String()
+				}
+
 				t.Add(color, b.ID, string(b.State), fmt.Sprintf("%.8s", b.Cluster),
 					cmp.Or(strings.Join(b.SelectedBuckets, ","), "all"),
-					fmt.Sprint(b.Keys), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes), backupRemarks(b))
+					fmt.Sprint(b.Keys), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes), instant, backupRemarks(b))
 			}
 
 			return a.PrintJSONOrTable(list, t)
@@ -167,6 +177,9 @@ func backupRemarks(b admin.Backup) string {
 	var remarks []string
 	if b.Error != "" {
 		remarks = append(remarks, b.Error)
+	}
+	if b.Instant.IsZero() {
+		remarks = append(remarks, "not of one instant")
 	}
 	if b.Unlisted {
 		remarks = append(remarks, "omitted from the storage's listing")
@@ -226,6 +239,9 @@ func printBackup(a *cli.App, b admin.Backup) error {
 	var l cli.Lines
 	l.Add(cli.Bold, "Backup %s of cluster %s", b.ID, b.Cluster)
 	l.Add(cli.Plain, "Created by %s; started %s, finished %s", b.Node, b.Began, b.Updated)
+	if !b.Instant.IsZero() {
+		l.Add(cli.Plain, "Holds the instant %s", b.Instant)
+	}
 	l.Add(cli.Plain, "%s, %s in total, %s new",
 		words.Count(b.Keys, "key"), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes))
 	if remarks := backupRemarks(b); remarks != "" {
