@@ -121,13 +121,15 @@ check.linearizable: ## 20 histories under faults and membership changes, checked
 check.bank: ## the total of a bank is right in every read, under faults and membership changes
 check.membership: ## carts and locks stay writable if a node or zone fails during a join, replacement or leave
 check.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
+check.backup-bank: ## 20 backups of a bank, taken under faults and membership changes, restore to its total
 check.memory: ## nodes with a memory limit of 256 MiB survive an overload, a join and a backup; needs root
 check.soak: install-clients ## an hour of a shop on six secure nodes in three zones; needs Python and Node.js
 check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
 check.sites: ## three secure sites edit the same carts and counters while one is destroyed and replaced
-CHECK_SCENARIOS := mirror linearizable bank membership backup-faults memory soak quiet-day disaster large-partition sites
+CHECK_SCENARIOS := mirror linearizable bank membership backup-faults backup-bank memory soak quiet-day disaster \
+	large-partition sites
 $(CHECK_SCENARIOS:%=check.%): build bin/check
 	bin/check $(@:check.%=%) $(BENCHFLAGS)
 
@@ -220,6 +222,7 @@ bench.scrub: ## the duration of a scrub under full load, and its cost to clients
 bench.steady: ## the CPU time, writes and latency of 200 requests a second to a million keys, with their housekeeping
 bench.bulk: ## import, read, update, export, back up, join, restart, restore and delete a million keys
 bench.backup: ## full and incremental backups of a million keys, and a restore
+bench.backup-waits: ## the longest wait of a request during backups of a million keys, also with a node frozen
 
 # These are Go tests. The large clusters run on one thread, so that idle threads that spin do not
 # count as CPU time of the nodes.

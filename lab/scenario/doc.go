@@ -22,6 +22,7 @@
 //	delimiter /                        # the partition delimiter of the clients' buckets
 //	lister a every 250ms               # a client that reads ranges of a bucket
 //	quota 3000                         # the max_bytes of the clients' buckets while they run
+//	backups 3                          # backups that must each hold one instant of busy buckets
 //	drill join                         # a final check of availability; see Drill
 //	at 1s for 3s split n1 n2
 //	at 2.5s for 200ms crash n3

@@ -29,6 +29,7 @@ func Generate(seed uint64) Scenario {
 	s.generateZones()
 	s.generateIndexing(indexedModes...)
 	s.generateQuota()
+	s.generateBackups()
 	return s
 }
 
@@ -378,6 +379,7 @@ func (s Scenario) simplifications() (list []Scenario) {
 
 	without(&s.Delimiter, add)
 	without(&s.Quota, add)
+	without(&s.Backups, add)
 	without(&s.MapTTL, add)
 	without(&s.Scripts, add)
 	without(&s.Transactions, add)

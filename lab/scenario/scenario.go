@@ -61,6 +61,9 @@ type Scenario struct {
 	Faults     []Fault
 	// Operations are the backups, restores and deletes by prefix.
 	Operations []Operation
+	// Backups is the number of backups that are taken during the faults, and must each hold one
+	// instant. The simulator in test/sim/cores ignores it.
+	Backups int
 	// Delimiter, if not empty, is the partition delimiter of the clients' buckets at all sites. The
 	// simulator in test/sim/cores ignores it, and runs neither Listers nor Declarations.
 	Delimiter    string
@@ -379,6 +382,7 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 	writeIfSet(b, "transactions", s.Transactions)
 	writeIfSet(b, "shoppers", s.Shoppers)
 	writeIfSet(b, "registers", s.Registers)
+	writeIfSet(b, "backups", s.Backups)
 
 	writeEach(b, s.Readers)
 	writeEach(b, s.Listers)
@@ -451,6 +455,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		"transactions": &s.Transactions,
 		"shoppers":     &s.Shoppers,
 		"quota":        &s.Quota,
+		"backups":      &s.Backups,
 	}
 	durations := map[string]*time.Duration{"for": &s.For, "keys": &s.Keys, "ttl": &s.MapTTL, "skew": &s.Skew}
 

@@ -109,6 +109,7 @@ func TestDelimiterChangesNothingElse(t *testing.T) {
 		want.generateZones()
 		want.generateIndexing(indexedModes...)
 		want.generateQuota()
+		want.generateBackups()
 
 		if got.String() != want.String() {
 			t.Fatalf("got\n%vwant\n%v", got, want)

@@ -161,7 +161,7 @@ func (s Scenario) validateLink() error {
 
 // validateSite applies the rules that hold for all sites, including the first.
 func (l *Link) validateSite(site Scenario) error {
-	otherClients := site.Registers + site.Pipelines + site.Scripts + site.Transactions + site.Shoppers +
+	otherClients := site.Backups + site.Registers + site.Pipelines + site.Scripts + site.Transactions + site.Shoppers +
 		len(site.Batches)
 	switch {
 	case site.Networks+otherClients+len(site.Declarations) > 0 || slices.Contains(site.Settings, hintsOnly):

@@ -60,6 +60,9 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 		scenario.Scripts:   "linearizable",
 		scenario.Accounts:  "linearizable",
 		scenario.Orders:    "linearizable",
+		scenario.Anchors:   "linearizable",
+		scenario.Pairs:     "linearizable",
+		scenario.Notes:     "siblings",
 	}
 
 	buckets := []string{scenario.Counters}
@@ -74,6 +77,9 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 	}
 	if s.Transactions > 0 {
 		buckets = append(buckets, scenario.Accounts, scenario.Orders)
+	}
+	if s.Backups > 0 {
+		buckets = append(buckets, scenario.Anchors, scenario.Pairs, scenario.Notes)
 	}
 	if s.Registers > 0 {
 		buckets = append(buckets, scenario.Registers)

@@ -94,8 +94,8 @@ type run struct {
 	receipts *receipts
 	// storedNames holds the stored names of the buckets that have a delimiter from the start.
 	storedNames map[string]string
-	// backupTarget is the directory that holds the backups of all sites, or empty if no site has an
-	// operator. Its name differs between runs, and so must not affect the timeline.
+	// backupTarget is the directory that holds the backups of all sites, or empty if no site takes
+	// any. Its name differs between runs, and so must not affect the timeline.
 	backupTarget string
 
 	// others holds the other sites of a scenario with a link, if this is the first. They share the
@@ -107,10 +107,12 @@ type run struct {
 	isLinked atomic.Bool
 }
 
+func takesBackups(site scenario.Scenario) bool { return len(site.Operations)+site.Backups > 0 }
+
 // simulate starts the nodes of a scenario in virtual time.
 func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*run)) {
 	var backupTarget string
-	if slices.ContainsFunc(s.Sites(), func(site scenario.Scenario) bool { return len(site.Operations) > 0 }) {
+	if slices.ContainsFunc(s.Sites(), takesBackups) {
 		backupTarget = newBackupTarget(t)
 	}
 
@@ -178,7 +180,10 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 	if s.Count(fault.Full) > 0 { // A node may have to join while a disk is full.
 		o.Settings = append(o.Settings, "STARLING_FORCE=true")
 	}
-	if len(s.Operations) > 0 {
+	if s.Backups > 0 { // Each backup then lasts long enough for faults to interrupt it.
+		o.Settings = append(o.Settings, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB")
+	}
+	if takesBackups(s) {
 		o.Settings = append(o.Settings, "STARLING_BACKUP_TARGETS="+r.backupTarget)
 	}
 
@@ -277,6 +282,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 	r.startListers(&all, end)
 	r.startDeclarations(&all)
 	r.startOperator(&all)
+	finishBackups := r.startBackups(&all)
 	r.startFaults(&all)
 	all.Wait()
 	r.awaitLastWrites()
@@ -310,6 +316,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 		if s.HasMaps() && !r.ledger.History.HintsOnly { // Nothing is purged without anti-entropy.
 			r.Count("maps purged and reused", r.ledger.ReusePurgedMaps(r.t.Context(), r.anyNode))
 		}
+		finishBackups()
 		r.runDrill()
 	}
 

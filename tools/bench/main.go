@@ -44,6 +44,7 @@ var scenarios = []harness.Scenario{
 	{Name: "steady", Define: steady, Short: "-keys 1000 -duration 1s -min-age 0s -rows get,rolling-restart"},
 	{Name: "bulk", Define: bulk, Short: "-keys 1000 -calls 1000"},
 	{Name: "backup", Define: backup, Short: "-keys 2000 -turn 50ms -pairs 1"},
+	{Name: "backup-waits", Define: backupWaits, Short: "-keys 2000 -rounds 1"},
 }
 
 func main() { harness.Main("bench", scenarios) }

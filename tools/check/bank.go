@@ -56,7 +56,7 @@ func (t *trial) bank(ctx context.Context, r *harness.Report) error {
 		})
 	}
 
-	faults, err := t.injectFaults(ctx)
+	faults, err := t.injectFaults(ctx, nil)
 	isOver.Store(true)
 	users.Wait()
 	if err != nil {

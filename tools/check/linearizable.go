@@ -52,7 +52,7 @@ type trial struct {
 	nodes atomic.Pointer[[]string] // the node URLs that clients currently use
 }
 
-func withTrial(ctx context.Context, seed uint64, use func(*trial) error) (err error) {
+func withTrial(ctx context.Context, seed uint64, use func(*trial) error, settings ...string) (err error) {
 	binary, err := filepath.Abs("bin/starling")
 	if err != nil {
 		return err
@@ -61,7 +61,7 @@ func withTrial(ctx context.Context, seed uint64, use func(*trial) error) (err er
 	c, err := lab.Start(ctx, lab.Options{
 		Binary:   binary,
 		Nodes:    4,
-		Settings: []string{fmt.Sprint("tombstones_min_age=", simulated.TombstoneAge)},
+		Settings: append(settings, fmt.Sprint("tombstones_min_age=", simulated.TombstoneAge)),
 	})
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func (t *trial) history(ctx context.Context, r *harness.Report) error {
 	var users sync.WaitGroup
 	users.Go(func() { h.RunClients(working, 10, t.seed) })
 
-	faults, err := t.injectFaults(ctx)
+	faults, err := t.injectFaults(ctx, nil)
 	stop()
 	users.Wait()
 	if err != nil {
@@ -125,8 +125,8 @@ func (t *trial) history(ctx context.Context, r *harness.Report) error {
 }
 
 // injectFaults injects one fault at a time until the membership changes are done and each kind of
-// fault has occurred at least once.
-func (t *trial) injectFaults(ctx context.Context) (faults int, _ error) {
+// fault has occurred at least once. It then continues while wantsMore, unless nil, returns true.
+func (t *trial) injectFaults(ctx context.Context, wantsMore func() bool) (faults int, _ error) {
 	both, ctx := errgroup.WithContext(ctx)
 	var changed atomic.Bool
 	both.Go(func() error {
@@ -155,7 +155,8 @@ func (t *trial) injectFaults(ctx context.Context) (faults int, _ error) {
 	}
 
 	both.Go(func() (err error) {
-		for order := rng.Perm(len(kinds)); err == nil && (faults < len(kinds) || !changed.Load()); faults++ {
+		isDue := func() bool { return faults < len(kinds) || !changed.Load() || wantsMore != nil && wantsMore() }
+		for order := rng.Perm(len(kinds)); err == nil && isDue(); faults++ {
 			err = errors.Join(
 				t.Hold(ctx, kinds[order[faults%len(kinds)]](), randomPause()), sleep.For(ctx, randomPause()),
 			)

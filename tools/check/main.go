@@ -11,6 +11,7 @@ var scenarios = []harness.Scenario{
 	{Name: "bank", Define: bank},
 	{Name: "membership", Define: membershipFaults},
 	{Name: "backup-faults", Define: backupFaults},
+	{Name: "backup-bank", Define: backupBank},
 	{Name: "disaster", Define: disaster},
 	{Name: "sites", Define: replaceSite},
 	{Name: "memory", Define: memory},

@@ -94,7 +94,8 @@ func (m mutant) generate(seed uint64) scenario.Scenario {
 // path, scripts and transactions for their own mutants, shoppers for mutants of updates, documents
 // for mutants of indexes, and operations for mutants of the operator's commands. Delimiters remain
 // only for their own mutants, because they leave fewer partitions in use. So do zones, because the
-// oracles excuse more in slow writes, and quotas, because they reject most writes.
+// oracles excuse more in slow writes, and quotas, because they reject most writes. Backups remain
+// only for their own mutants too.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	s.Drill = "" // The mutants that need a drill have saved scenarios.
 	if !strings.HasPrefix(m.name, "delimiter-") {
@@ -105,6 +106,9 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	}
 	if !strings.HasPrefix(m.name, "quota-") {
 		s.Quota = 0
+	}
+	if !strings.HasPrefix(m.name, "backup-") {
+		s.Backups = 0
 	}
 
 	if s.Link != nil && !strings.HasPrefix(m.name, "operator-") {
