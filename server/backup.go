@@ -48,7 +48,7 @@ func (n *Node) newBackups() *backup.Service {
 		Registers:      registers{n},
 		Links:          backupLinks{n},
 		Users:          users,
-		CheckInstants:  func() error { return n.gossip.Load().Map().CheckFeatures(state.BackupInstants) },
+		OldMembers:     func() []string { return n.gossip.Load().Map().MembersLacking(state.BackupInstants) },
 		Cluster:        func() string { return fmt.Sprintf("%x", n.store.Meta().Identity().Cluster) },
 		PeerName:       n.peerName,
 		Now:            n.clock.Now,

@@ -49,6 +49,8 @@ type garbage struct {
 	lastSmallRound time.Time
 	lastRule       reclaimRule
 	lastLeft       int64
+	// hasSoughtPinned is true once freePinned has examined the tables.
+	hasSoughtPinned bool
 
 	saveDue chan struct{}
 	// saving is a lock that keeps an older record from overwriting a newer one. It is held during

@@ -204,9 +204,12 @@ func (e *engine) pinnedBytes(filter ...pebble.SSTablesOption) (pinned, size int6
 
 // freePinned rewrites the key ranges in which snapshots have left many pinned rows.
 func (g *garbage) freePinned(ctx context.Context, rule reclaimRule) error {
-	if !g.engine.snapshots.hasLeftovers.Swap(false) {
+	// The snapshots of an earlier boot may have left some too.
+	mayHaveOlder := !g.hasSoughtPinned && g.engine.isShortOfSpace()
+	if !g.engine.snapshots.hasLeftovers.Swap(false) && !mayHaveOlder {
 		return nil
 	}
+	g.hasSoughtPinned = true
 
 	bounds, err := g.splitKeySpace()
 	for i := 1; i < len(bounds) && err == nil; i++ {

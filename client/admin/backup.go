@@ -42,8 +42,8 @@ type Backup struct {
 	Node      string      `json:"node"`
 	Scheduled bool        `json:"scheduled"`
 	Began     client.Time `json:"began,omitzero"`
-	// Instant is the time whose state the backup holds. It is absent if the backup is unfinished,
-	// or is not of one instant because some member ran an earlier release.
+	// Instant is the time whose state the backup holds, by the clock of its node. It is absent if
+	// the backup is unfinished, or is not of one instant because a member ran an earlier release.
 	Instant client.Time `json:"instant,omitzero"`
 	// Updated is the time of completion or, for an unfinished backup, of the last checkpoint.
 	Updated client.Time `json:"updated,omitzero"`
@@ -54,7 +54,7 @@ type Backup struct {
 	KeyID string `json:"key_id,omitempty"`
 	// Unavailable lists the members that were unavailable during part of the backup, and
 	// MaxUnavailable is the largest number that were unavailable at the same time. The backup
-	// contains every earlier write that was stored on more than MaxUnavailable nodes.
+	// contains every write that was stored on more than MaxUnavailable nodes when it began.
 	Unavailable    []string `json:"missed,omitempty"`
 	MaxUnavailable int      `json:"missed_at_once"`
 	// Keys is the number of keys, excluding deleted keys. StoredBytes is the total size of the
@@ -111,7 +111,8 @@ type BackupRequest struct {
 	// prune. For [JobCreate] it names an interrupted backup to resume, which must exist in the
 	// target.
 	Backup string `json:"backup,omitempty"`
-	// At selects, for a restore, the latest backup that had finished by this time.
+	// At selects, for a restore, the latest backup whose instant is not after this time. A backup
+	// without an instant must have finished by then.
 	At client.Time `json:"at,omitzero"`
 	// Buckets lists the buckets to back up or restore. If it is empty, all buckets are included. An
 	// entry of the form NAME=NEW restores a bucket under a new name.
@@ -170,6 +171,8 @@ type BackupJob struct {
 	Error string `json:"error,omitempty"`
 	// Backup is the ID of the backup being created or restored. It is empty until the ID is known.
 	Backup string `json:"backup,omitempty"`
+	// Instant is the instant of that backup, once it is known.
+	Instant client.Time `json:"instant,omitzero"`
 	// Done is the number of completed steps, out of Total.
 	Done  int `json:"done"`
 	Total int `json:"total"`

@@ -46,6 +46,7 @@ func TestBackupCommands(t *testing.T) {
 			Request:      admin.BackupRequest{Kind: admin.JobCreate, Target: "/b"},
 			State:        admin.JobDone,
 			Backup:       "B1",
+			Instant:      at,
 			Done:         2,
 			Total:        2,
 			Keys:         12,

@@ -66,7 +66,7 @@ func newWorld(t *testing.T) *world {
 		Buckets:        w,
 		Registers:      noRegisters{},
 		Links:          noLinks{},
-		CheckInstants:  func() error { return nil },
+		OldMembers:     func() []string { return nil },
 		Cluster:        func() string { return "c" },
 		PeerName:       func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) },
 		Now:            time.Now,
@@ -644,6 +644,7 @@ func TestBackupSelectionForRestore(t *testing.T) {
 		backup("first", admin.BackupComplete, 10),
 	}
 
+	all[1].Instant, all[2].Instant, all[3].Instant = at(25), at(15), at(10)
 	for _, c := range []struct {
 		request admin.BackupRequest
 		want    string
@@ -651,7 +652,8 @@ func TestBackupSelectionForRestore(t *testing.T) {
 		{admin.BackupRequest{}, "second"},
 		{admin.BackupRequest{Buckets: []string{"a=x"}}, "of a"},
 		{admin.BackupRequest{Buckets: []string{"a", "b"}}, "second"},
-		{admin.BackupRequest{At: at(19)}, "first"},
+		{admin.BackupRequest{At: at(15)}, "second"},
+		{admin.BackupRequest{At: at(14)}, "first"},
 		{admin.BackupRequest{At: at(9)}, ""},
 		{admin.BackupRequest{Backup: "running"}, ""},
 	} {

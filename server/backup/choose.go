@@ -3,12 +3,14 @@ package backup
 // This file chooses the backup that a restore uses.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 
 	"starling/client/admin"
 	"starling/internal/words"
+	"starling/server/backup/archive"
 )
 
 // selectForRestore returns the backup that a restore request refers to. all must be sorted newest
@@ -56,8 +58,8 @@ func missingBucketError(all []admin.Backup, b admin.Backup, name string) error {
 	return reject(ErrNotFound, "backup %s has no bucket %s; list its buckets with starling backup show", b.ID, name)
 }
 
-// matchingBackups returns the backups that finished by r.At and whose scope includes the requested
-// buckets. If r names no buckets, backups of the whole cluster take precedence.
+// matchingBackups returns the backups that have no write from after r.At, and whose scope includes
+// the requested buckets. If r names no buckets, backups of the whole cluster take precedence.
 func matchingBackups(all []admin.Backup, r admin.BackupRequest) []admin.Backup {
 	partial := func(b admin.Backup) bool { return len(b.SelectedBuckets) > 0 }
 	all = slices.DeleteFunc(slices.Clone(all), func(b admin.Backup) bool {
@@ -66,8 +68,12 @@ func matchingBackups(all []admin.Backup, r admin.BackupRequest) []admin.Backup {
 			return partial(b) && !slices.Contains(b.SelectedBuckets, from)
 		}
 		return b.State == admin.BackupUnfinished ||
-			!r.At.IsZero() && b.Updated.After(r.At.Time) || slices.ContainsFunc(r.Buckets, lacks)
+			!r.At.IsZero() && cmp.Or(b.Instant, b.Updated).After(r.At.Time) ||
+			slices.ContainsFunc(r.Buckets, lacks)
 	})
+
+	// A backup that has lost an instant can be newer than one that began later.
+	slices.SortStableFunc(all, func(a, b admin.Backup) int { return cmp.Compare(archive.AgeKey(b), archive.AgeKey(a)) })
 
 	if complete := slices.DeleteFunc(slices.Clone(all), partial); len(r.Buckets) == 0 && len(complete) > 0 {
 		return complete
@@ -110,7 +116,7 @@ func (j *job) chooseBackup(ctx context.Context, all []admin.Backup) (string, err
 		return "", err
 	}
 
-	j.update(func(s *admin.BackupJob) { s.Backup = b.ID })
+	j.update(func(s *admin.BackupJob) { s.Backup, s.Instant = b.ID, b.Instant })
 	j.noteChoice(all, b)
 	return b.ID, nil
 }

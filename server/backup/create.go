@@ -271,7 +271,7 @@ func (br *backupRun) finalizeManifest() {
 	m.Epoch = br.opts.Replica.View().Epoch()
 	m.Unavailable = br.missedNames()
 	m.MaxUnavailable = br.maxMissed
-	br.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.",
+	br.noteMissed(fmt.Sprintf("The backup has every write that was stored on more than %s when it began.",
 		words.Count(br.maxMissed, "node")))
 }
 

@@ -10,8 +10,10 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
+	"starling/client"
 	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -21,15 +23,15 @@ import (
 )
 
 const (
-	// A job waits holdPatience for the members to hold their writes, in addition to the time that
-	// a probe has taken. It doubles that after each hold for which a member was late. A member
-	// resumes its writes by itself releaseMargin later, and never holds them beyond maxHold.
+	// A job waits holdPatience for a member to hold its writes, in addition to the time that its
+	// probe has taken. It doubles that for each instant that the member has spoiled. A member
+	// resumes its writes by itself releaseMargin after the job's last deadline, and never holds
+	// them beyond maxHold.
 	holdPatience, releaseMargin, maxHold = 100 * time.Millisecond, 50 * time.Millisecond, 5 * time.Second
 	// probeLimit is how long a member may take in a probe to finish its writes in progress.
 	probeLimit = time.Second
-	// After a failed hold, a job pauses for restRatio times its length, so that no request meets
-	// several holds.
-	restRatio = 5
+	// After a late hold, a job pauses for holdRest, so that no request meets several of them.
+	holdRest = 5 * holdPatience
 	// A member is left out once it has spoiled maxSpoiled of a job's instants.
 	maxSpoiled = 5
 	// closeTimeout limits the wait for the members to close their snapshots.
@@ -41,7 +43,7 @@ const (
 type instant struct {
 	*inventory
 	// time is this node's time at that moment, and registry is the registry of all members.
-	time     time.Time
+	time     client.Time
 	registry bucket.Registry
 }
 
@@ -54,10 +56,9 @@ func (e *lostInstantError) Error() string { return e.cause.Error() }
 // takeInstant takes an instant of all available members. The caller must pass it to
 // [cluster.withInstant].
 func (c *cluster) takeInstant(ctx context.Context) (in *instant, err error) {
-	patience := holdPatience
 	err = c.retry(ctx, func() error {
 		v, ids := c.newInventory()
-		ids, probeTime, err := c.probe(ctx, v, ids)
+		took, err := c.probe(ctx, v, ids)
 		if err != nil {
 			return err
 		}
@@ -71,20 +72,17 @@ func (c *cluster) takeInstant(ctx context.Context) (in *instant, err error) {
 
 		in = &instant{inventory: v, registry: c.opts.Replica.Buckets()}
 		v.snapshot = rand.Uint64() | 1
-		heldFor, err := c.hold(ctx, in, ids, min(patience+probeTime, maxHold-releaseMargin))
-		if err == nil {
+		if err = c.hold(ctx, in, c.planStages(took)); err == nil {
 			return nil
 		}
 
 		c.renewSnapshots(context.WithoutCancel(ctx), ids, renewRequest{v.snapshot, true}, closeTimeout)
-		_ = sleep.For(ctx, restRatio*heldFor) // The retry notices a cancellation.
-
 		if errors.Is(err, replica.ErrStaleRing) {
 			invariant.Rare("backup: the cluster maps differ during a hold")
 			_, _ = c.changeBuckets(ctx, keepRegistry) // If the exchange fails, so does the next hold.
 		} else {
 			invariant.Rare("backup: a member is late for a hold")
-			patience = min(2*patience, maxHold)
+			_ = sleep.For(ctx, holdRest) // The retry notices a cancellation.
 		}
 		return err
 	})
@@ -92,54 +90,95 @@ func (c *cluster) takeInstant(ctx context.Context) (in *instant, err error) {
 	return in, err
 }
 
-// probe has each member hold its writes for no time. It returns the members that are reachable, and
-// how long a round of such requests takes. The others are added to v.missed, so that a member which
-// is frozen or whose disk hangs never makes the rest wait.
-func (c *cluster) probe(
-	ctx context.Context, v *inventory, ids []ring.NodeID,
-) (reachable []ring.NodeID, took time.Duration, err error) {
-	took = maxHold
-	for range 2 { // The first round may wait for new connections, or for a member that has just failed.
-		began := time.Now()
-		_, errs := callMembers(ctx, c.Service, holdMethod, ids, func(ring.NodeID) holdRequest {
-			return holdRequest{LimitMS: int(probeLimit.Milliseconds())}
-		})
-		took = min(took, time.Since(began))
-
-		for i, id := range ids {
-			if errors.Is(errs[i], rpc.ErrUnreachable) {
-				v.missed[id], errs[i] = errs[i], nil
+// probe has each member hold its writes and resume at once. It returns how long that takes for each
+// reachable member, and adds the others to v.missed. A member that is frozen, or whose disk hangs,
+// thus never makes the rest wait.
+func (c *cluster) probe(ctx context.Context, v *inventory, ids []ring.NodeID) (map[ring.NodeID]time.Duration, error) {
+	times, errs := make([]time.Duration, len(ids)), make([]error, len(ids))
+	var all sync.WaitGroup
+	for i, id := range ids {
+		all.Go(func() {
+			times[i] = maxHold
+			for n := 0; n < 2 && errs[i] == nil; n++ { // The first request may wait for a connection.
+				began := time.Now()
+				_, errs[i] = callMember(ctx, c.Service, holdMethod, id, holdRequest{LimitMS: toMS(probeLimit)})
+				times[i] = min(times[i], time.Since(began))
 			}
+		})
+	}
+	all.Wait()
+
+	took := map[ring.NodeID]time.Duration{}
+	for i, id := range ids {
+		if errors.Is(errs[i], rpc.ErrUnreachable) {
+			v.missed[id], errs[i] = errs[i], nil
+		} else {
+			took[id] = times[i]
 		}
-		if err := c.blame(errs...); err != nil {
-			return nil, 0, err
+	}
+	return took, c.blame(errs...)
+}
+
+func toMS(d time.Duration) int { return int(min(d, maxHold).Milliseconds()) }
+
+// A stage is a group of members that are asked to hold together. The job waits for them for
+// patience, and they hold for up to limit.
+type stage struct {
+	ids             []ring.NodeID
+	patience, limit time.Duration
+}
+
+// planStages orders the members, given the times of their probes. Each slow member has a stage of
+// its own, the slowest first, so that no member holds while the job waits for a slower one.
+func (c *cluster) planStages(took map[ring.NodeID]time.Duration) (stages []stage) {
+	usual := slices.Sorted(maps.Values(took))[(len(took)-1)/2]
+
+	var rest stage
+	for _, id := range slices.SortedFunc(maps.Keys(took), ring.NodeID.Compare) {
+		patience := holdPatience<<min(c.spoiled[id], maxSpoiled) + took[id]
+		if c.spoiled[id] > 0 || took[id] > usual+holdPatience/2 {
+			// Its release may be as slow as its hold.
+			stages = append(stages, stage{[]ring.NodeID{id}, patience, 2 * patience})
+		} else {
+			rest.ids, rest.patience = append(rest.ids, id), max(rest.patience, patience)
 		}
-		ids = slices.DeleteFunc(ids, func(id ring.NodeID) bool { return !v.isAvailable(id) })
 	}
 
-	return ids, took, nil
+	slices.SortStableFunc(stages, func(a, b stage) int { return cmp.Compare(b.patience, a.patience) })
+	rest.limit = rest.patience
+	stages = append(stages, rest)
+
+	later := releaseMargin
+	for i := range slices.Backward(stages) {
+		stages[i].limit += later
+		later += stages[i].patience
+	}
+	return stages
 }
 
 // hold has the members take their snapshots, and completes in. It succeeds only if every member has
 // replied before the first release was sent, and was still holding when its own release arrived.
 // All of them were then holding at the moment in between.
-func (c *cluster) hold(
-	ctx context.Context, in *instant, ids []ring.NodeID, patience time.Duration,
-) (heldFor time.Duration, _ error) {
-	q := holdRequest{in.snapshot, mapDigest(in.view, in.registry), int((patience + releaseMargin).Milliseconds())}
-	began := time.Now()
-
-	holding, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	_, holdErrs := callMembers(holding, c.Service, holdMethod, ids, func(ring.NodeID) holdRequest { return q })
-	in.time, heldFor = c.opts.Now(), min(patience, time.Since(began))
+func (c *cluster) hold(ctx context.Context, in *instant, stages []stage) error {
+	var ids []ring.NodeID
+	var errs []error
+	digest := mapDigest(in.view, in.registry)
+	for i := 0; i < len(stages) && cmp.Or(errs...) == nil; i++ {
+		holding, cancel := context.WithTimeout(ctx, stages[i].patience)
+		_, more := callMembers(holding, c.Service, holdMethod, stages[i].ids, func(ring.NodeID) holdRequest {
+			return holdRequest{in.snapshot, digest, toMS(stages[i].limit)}
+		})
+		cancel()
+		ids, errs = append(ids, stages[i].ids...), append(errs, more...)
+	}
+	in.time.Time = c.opts.Now()
 
 	_, releaseErrs := callMembers(ctx, c.Service, releaseMethod, ids, func(ring.NodeID) uint64 { return in.snapshot })
-	for i := range ids {
-		holdErrs[i] = cmp.Or(holdErrs[i], releaseErrs[i])
+	if err := c.blame(errs...); err != nil {
+		return err
 	}
-	if err := c.blame(holdErrs...); err != nil {
-		return heldFor, err
+	if err := c.blame(releaseErrs...); err != nil {
+		return err
 	}
 
 	responses, errs := callMembers(ctx, c.Service, inventoryMethod, ids, func(ring.NodeID) inventoryRequest {
@@ -148,7 +187,7 @@ func (c *cluster) hold(
 	for i, id := range ids {
 		in.members[id] = responses[i]
 	}
-	return heldFor, c.blame(errs...)
+	return c.blame(errs...)
 }
 
 // blame counts each error against its member, unless it is due to a change of the cluster map. It
@@ -162,6 +201,7 @@ func (c *cluster) blame(errs ...error) error {
 
 		if c.spoiled[failed.id]++; c.spoiled[failed.id] >= maxSpoiled {
 			c.excluded[failed.id] = exclusion{time.Now().Add(exclusionPeriod), failed}
+			c.opts.Logger.Warn("backup leaves out a member that keeps failing", "err", failed)
 		}
 	}
 	return cmp.Or(errs...)

@@ -3,8 +3,7 @@ package backup
 import (
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -33,6 +32,9 @@ func (s *site) saved(job admin.BackupJob) (admin.Backup, map[string]string) {
 		entries, err := a.Objects(s.t.Context(), p)
 		s.must(entries, err)
 		for _, e := range entries {
+			if register.HasLedger(e.Object) {
+				s.t.Errorf("a release without transactions would misread the key %s", e.Ref.Key)
+			}
 			for _, sibling := range register.VisibleValue(e.Object).Siblings {
 				values[e.Ref.Key] += string(sibling.Value)
 			}
@@ -129,19 +131,31 @@ func TestBackupTakesAnotherInstant(t *testing.T) {
 	}
 }
 
-// Only the last member has a write, and it is late for three holds.
-func TestBackupWaitsForASlowMember(t *testing.T) {
+// Only the last member has a write. Its probes are quick, but its holds are not.
+func TestOnlyASlowMemberHoldsForLong(t *testing.T) {
 	withFakeS3(t, "slow", func(s *site) {
 		s.must(s.store(4).Hints().Merge(s.id(0), object.Ref{Bucket: "b", Key: "k"}, older))
+		var holds atomic.Int64
 		s.delay = func(to ring.NodeID, request any) time.Duration {
-			if q, ok := request.(*holdRequest); ok && q.Snapshot != 0 && to == s.id(4) {
+			q, isHold := request.(*holdRequest)
+			switch {
+			case !isHold || q.Snapshot == 0:
+				return 0
+			case to == s.id(4):
 				return 5 * holdPatience
+			case q.LimitMS > 2*toMS(holdPatience):
+				s.t.Errorf("a healthy member may hold for %d ms", q.LimitMS)
+			case to == s.id(0):
+				holds.Add(1)
 			}
 			return 0
 		}
 
 		if b, values := s.saved(s.succeeds(full)); values["k"] != "old" || len(b.Unavailable) > 0 {
 			s.t.Errorf("the backup %+v has %v", b, values)
+		}
+		if n := holds.Load(); n != 2 {
+			s.t.Errorf("a healthy member has held %d times, want only in the first and the last attempt", n)
 		}
 	})
 }
@@ -195,11 +209,11 @@ func TestMemberOutlivesItsJob(t *testing.T) {
 
 func TestBackupDuringAnUpgradeHasNoInstant(t *testing.T) {
 	withFakeS3(t, "upgrade", func(s *site) {
-		s.runner.opts.CheckInstants = func() error { return errors.New("upgrade n2") }
+		s.runner.opts.OldMembers = func() []string { return []string{"n2"} }
 		s.onRequest(holdMethod.Endpoint, 1, func() { s.t.Error("a member was asked to hold") })
 
 		s.addKey("value")
-		if b, _ := s.saved(s.succeeds(full, "not of one instant", "upgrade n2")); !b.Instant.IsZero() {
+		if b, _ := s.saved(s.succeeds(full, "not of one instant", "upgraded n2")); !b.Instant.IsZero() {
 			s.t.Errorf("the backup has the instant %v", b.Instant)
 		}
 		s.expectRestores(1, "not of one instant")
@@ -227,6 +241,9 @@ func TestIntentFollowsItsAnchor(t *testing.T) {
 		s.hold(object.Ref{Bucket: "b", Key: "listed"}, locked, 0, 1, 2)
 		s.hold(object.Ref{Bucket: "b", Key: "unlisted"}, locked, 0, 1, 2)
 
+		barred, _ := s.applyStep(object.Object{}, register.Step{Action: register.Inquire, Attempt: attempt})
+		s.hold(object.Ref{Bucket: "b", Key: "barred"}, barred, 0, 1, 2)
+
 		committed, _ := s.applyStep(object.Object{}, register.Step{
 			Action: register.Commit, Attempt: attempt,
 			Intents: []register.IntentRef{{Key: register.Key{Bucket: "b", Name: "listed"}, Version: version}},
@@ -239,9 +256,22 @@ func TestIntentFollowsItsAnchor(t *testing.T) {
 			if b, values := s.saved(job); fmt.Sprint(values) != want || b.Keys != int64(len(values)) {
 				s.t.Errorf("backup %d has %v and counts %d keys, want %s", i, values, b.Keys, want)
 			}
-			if slices.ContainsFunc(job.Notes, func(n string) bool { return strings.Contains(n, "instant") }) {
-				s.t.Errorf("backup %d has the notes %q", i, job.Notes)
+			if i == 2 && job.Keys > 0 {
+				s.t.Errorf("a backup without changes has copied %d keys", job.Keys)
 			}
 		}
 	})
+}
+
+func TestLatestBackupHasTheLatestInstant(t *testing.T) {
+	var all []admin.Backup
+	for _, seconds := range [][2]int64{{20, 21}, {10, 30}} {
+		b := admin.Backup{ID: archive.NewID(time.Unix(seconds[0], 0)), State: admin.BackupComplete, Cluster: "c"}
+		b.Instant.Time = time.Unix(seconds[1], 0)
+		all = append(all, b)
+	}
+
+	if got, err := selectForRestore(all, admin.BackupRequest{}); err != nil || got.ID != all[1].ID {
+		t.Errorf("the restore chooses the instant %v, with the error %v", got.Instant, err)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -144,15 +145,15 @@ func (i *inventory) require(partition uint32, q ring.Quorum) error {
 		return nil
 	}
 
-	var missed []error
+	var missed []string
 	for _, id := range q.Voters {
 		if err := i.missed[id]; err != nil {
-			missed = append(missed, err)
+			missed = append(missed, err.Error())
 		}
 	}
 
-	return fmt.Errorf("%w for partition %d: %d responded, %d required: %v",
-		errNoQuorum, partition, votes.Received, votes.Required, missed)
+	return fmt.Errorf("%w for partition %d: %d responded, %d required (%s)",
+		errNoQuorum, partition, votes.Received, votes.Required, strings.Join(missed, "; "))
 }
 
 // cluster gives a job access to the members. It is safe for concurrent use.

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"starling/client"
 	"starling/client/admin"
 	"starling/internal/invariant"
+	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype/register"
@@ -21,9 +21,9 @@ import (
 // A backup fails once it has lost minInstants instants, and has kept losing them for retryTimeout.
 const minInstants = 2 * maxSpoiled
 
-// notOneInstant explains what it means that a backup has no instant.
-const notOneInstant = "It read each key at a different time, so it may hold a write without an earlier one, " +
-	"or a part of a transaction."
+// notOneInstant is the note about a backup that has no instant.
+const notOneInstant = "This backup is not of one instant, because a member ran an earlier release. " +
+	"It may have a write without an earlier write, or only a part of a transaction."
 
 // saveAll saves every partition as of one instant, unless some member's release cannot take one.
 //
@@ -33,8 +33,8 @@ const notOneInstant = "It read each key at a different time, so it may hold a wr
 func (br *backupRun) saveAll(ctx context.Context) error {
 	var giveUpAt time.Time
 	for attempt := 1; ; attempt++ {
-		if reason := br.opts.CheckInstants(); reason != nil {
-			br.addNote("This backup is not of one instant (%v). %s", reason, notOneInstant)
+		if names := br.opts.OldMembers(); len(names) > 0 {
+			br.addNote("%s Take another backup once you have upgraded %s.", notOneInstant, words.List(names))
 			return br.saveCurrent(ctx)
 		}
 
@@ -49,7 +49,7 @@ func (br *backupRun) saveAll(ctx context.Context) error {
 		}
 
 		invariant.Rare("backup: an instant is lost")
-		br.opts.Logger.Info("backup will take another instant", "backup", br.runID, "why", br.blame(lost.cause))
+		br.addNote("The backup moved to a later instant, because a snapshot was lost (%v).", br.blame(lost.cause))
 		if err := br.pass(ctx, func(p int) bool { return !br.isSaved[p] }); err != nil {
 			return err
 		}
@@ -92,11 +92,12 @@ func (br *backupRun) saveInstant(ctx context.Context) error {
 		return err
 	}
 
+	br.update(func(s *admin.BackupJob) { s.Instant = in.time })
 	br.mu.Lock()
 	defer br.mu.Unlock()
 
 	br.declared = in.registry
-	br.manifest.Instant, br.manifest.BeganEpoch = client.Time{Time: in.time}, in.view.Epoch()
+	br.manifest.Instant, br.manifest.BeganEpoch = in.time, in.view.Epoch()
 	return nil
 }
 
@@ -132,13 +133,14 @@ func (br *backupRun) pass(ctx context.Context, isSelected func(partition int) bo
 	})
 }
 
-// concludeTransactions replaces each of objects on which a transaction has left work with its value
-// after recovery. The anchors come from the same inventory, whether or not their buckets are saved.
+// concludeTransactions replaces each of objects in which a transaction has left anything with its
+// value after recovery. The anchors come from the same inventory, whether or not their buckets are
+// saved.
 func (br *backupRun) concludeTransactions(
 	ctx context.Context, v *inventory, refs []object.Ref, objects []object.Object,
 ) (err error) {
 	for i, o := range objects {
-		if !o.IsPending() {
+		if !register.HasLedger(o) {
 			continue
 		}
 

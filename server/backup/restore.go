@@ -84,7 +84,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	r.noteEarlyLeases(ctx, known)
 	r.beginSummary()
 	if m.Instant.IsZero() {
-		r.addNote("This backup is not of one instant, because an earlier release took part in it. %s", notOneInstant)
+		r.addNote(notOneInstant)
 	}
 	r.noteInDoubt(m.Backup, "A rewind does not delete them.")
 

@@ -43,7 +43,7 @@ func (r *restoreRun) newDestination(saved, present bucket.Record) *destination {
 	d := &destination{present, saved.StoredName(), r.restorer}
 	m := r.manifest
 	d.restorer.Origin = datatype.NewOrigin(uniqueName(m.Cluster, saved),
-		uniqueName(r.opts.Cluster(), present), m.ID, m.Began.UnixMilli())
+		uniqueName(r.opts.Cluster(), present), m.ID, cmp.Or(m.Instant, m.Began).UnixMilli())
 	return d
 }
 

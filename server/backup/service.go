@@ -63,8 +63,8 @@ type Options struct {
 	Links      Links
 	// Users is nil if security is off.
 	Users Users
-	// CheckInstants returns an error while some member's release cannot take part in an instant.
-	CheckInstants func() error
+	// OldMembers returns the names of the members whose release cannot take part in an instant.
+	OldMembers func() []string
 	// Cluster returns the cluster ID. It must be valid once Run is called.
 	Cluster  func() string
 	PeerName func(ring.NodeID) string

@@ -5044,12 +5044,12 @@ components:
         node: {type: string, description: '`cluster` is the ID of the cluster that was backed up. `node` is the name of the member that took the backup.'}
         scheduled: {type: boolean}
         began: {type: string, format: date-time}
-        instant: {type: string, format: date-time, description: '`instant` is the time whose state the backup holds. It is absent if the backup is unfinished, or is not of one instant because some member ran an earlier release.'}
+        instant: {type: string, format: date-time, description: '`instant` is the time whose state the backup holds, by the clock of its node. It is absent if the backup is unfinished, or is not of one instant because a member ran an earlier release.'}
         updated: {type: string, format: date-time, description: '`updated` is the time of completion or, for an unfinished backup, of the last checkpoint.'}
         only: {type: array, description: '`only` lists the buckets that were requested. It is omitted for a backup of the whole cluster.', items: {type: string}}
         key_id: {type: string, description: '`key_id` identifies the encryption key, if the backup is encrypted. It is not secret.'}
-        missed: {type: array, description: '`missed` lists the members that were unavailable during part of the backup, and `missed_at_once` is the largest number that were unavailable at the same time. The backup contains every earlier write that was stored on more than `missed_at_once` nodes.', items: {type: string}}
-        missed_at_once: {type: integer, description: '`missed` lists the members that were unavailable during part of the backup, and `missed_at_once` is the largest number that were unavailable at the same time. The backup contains every earlier write that was stored on more than `missed_at_once` nodes.'}
+        missed: {type: array, description: '`missed` lists the members that were unavailable during part of the backup, and `missed_at_once` is the largest number that were unavailable at the same time. The backup contains every write that was stored on more than `missed_at_once` nodes when it began.', items: {type: string}}
+        missed_at_once: {type: integer, description: '`missed` lists the members that were unavailable during part of the backup, and `missed_at_once` is the largest number that were unavailable at the same time. The backup contains every write that was stored on more than `missed_at_once` nodes when it began.'}
         keys: {type: integer, description: '`keys` is the number of keys, excluding deleted keys. `stored_bytes` is the total size of the backup''s part files. `new_bytes` is the size of the parts that it did not reuse from an earlier backup.'}
         stored_bytes: {type: integer, description: '`keys` is the number of keys, excluding deleted keys. `stored_bytes` is the total size of the backup''s part files. `new_bytes` is the size of the parts that it did not reuse from an earlier backup.'}
         new_bytes: {type: integer, description: '`keys` is the number of keys, excluding deleted keys. `stored_bytes` is the total size of the backup''s part files. `new_bytes` is the size of the parts that it did not reuse from an earlier backup.'}
@@ -5076,7 +5076,7 @@ components:
         kind: {type: string, enum: [create, verify, prune, restore]}
         target: {type: string, description: '`target` is a directory on the node or a location of the form s3://BUCKET/PREFIX. It must lie within the node''s backup_targets setting. It is required for `prune`. Otherwise the default is the first target in that setting.'}
         backup: {type: string, description: '`backup` is the ID of the backup to restore (default: the latest), verify (default: all) or prune. For `create` it names an interrupted backup to resume, which must exist in the target.'}
-        at: {type: string, format: date-time, description: '`at` selects, for a restore, the latest backup that had finished by this time.'}
+        at: {type: string, format: date-time, description: '`at` selects, for a restore, the latest backup whose instant is not after this time. A backup without an instant must have finished by then.'}
         buckets: {type: array, description: '`buckets` lists the buckets to back up or restore. If it is omitted, all buckets are included. An entry of the form NAME=NEW restores a bucket under a new name.', items: {type: string}}
         prefix: {type: string, description: '`prefix`, if set, limits a restore to the keys that start with it. No other key is written or deleted, and a bucket that is in use keeps its properties. It must be 1 to 1280 bytes of UTF-8, so that an unset variable cannot select all keys.', minLength: 1}
         full: {type: boolean, description: '`full` creates a backup that reuses no data from earlier backups.'}
@@ -5197,6 +5197,7 @@ components:
         scheduled: {type: boolean, description: '`scheduled` is true if the backup schedule started the job.'}
         error: {type: string, description: '`error` explains why the job failed. While the job is running, it is the error that is being retried, if any.'}
         backup: {type: string, description: '`backup` is the ID of the backup being created or restored. It is omitted until the ID is known.'}
+        instant: {type: string, format: date-time, description: '`instant` is the instant of that backup, once it is known.'}
         done: {type: integer, description: '`done` is the number of completed steps, out of `total`.'}
         total: {type: integer, description: '`done` is the number of completed steps, out of `total`.'}
         keys: {type: integer, description: '`keys` is the number of objects stored, verified or restored so far.'}

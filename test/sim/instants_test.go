@@ -22,6 +22,8 @@ import (
 type instantChecker struct {
 	operator
 	target string
+	// isHealed is true for the last backup, during which every write must succeed.
+	isHealed bool
 
 	mu     sync.Mutex
 	writes []*oracle.UniqueWrite
@@ -45,6 +47,7 @@ func (r *run) startBackups(all *sync.WaitGroup) (finish func()) {
 	})
 
 	return func() {
+		c.isHealed = true
 		if err := c.backUp(); err != nil {
 			r.Violatef(oracle.Stuck, "a backup has failed after all faults: %v", err)
 		}
@@ -161,7 +164,10 @@ func (c *instantChecker) write(isTransaction bool) {
 	}
 
 	path = fmt.Sprint("/v1/buckets/", path, "?timeout=", scenario.Timeout, query)
-	if c.requestWithin(2*scenario.Timeout, c.anyNode(), method, path, body).Status/100 != 2 {
+	if a := c.requestWithin(2*scenario.Timeout, c.anyNode(), method, path, body); a.Status/100 != 2 {
+		if c.isHealed && !isTransaction { // Between distant zones, a transaction needs most of its timeout.
+			c.Violatef(oracle.Unavailable, "%v has failed during a backup of a healthy cluster: %v", w, a)
+		}
 		time.Sleep(20 * time.Millisecond)
 		return
 	}

@@ -98,8 +98,8 @@ func newBackupCreateCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create [TARGET]",
 		Short: "Back up a running cluster",
-		Long: `Back up the cluster as it is at one instant after this command has started. The
-backup has each transaction whole or not at all.
+		Long: `Back up the cluster as it is at one instant after this command has started. A
+backup of all buckets of a transaction has that transaction whole or not at all.
 
 Backups are incremental: only the changes since the last backup in TARGET are
 uploaded, even if that backup was interrupted. If the node that runs the backup
@@ -127,8 +127,8 @@ func newBackupLsCommand(a *cli.App) *cobra.Command {
 		Short: "List the backups in a target",
 		Long: `List the backups in a target, oldest first. SIZE is the total size of the files
 that a backup needs. NEW is the size of the files that it added to the target.
-INSTANT is the time whose state it holds. A backup has none if it was taken while
-a member ran an earlier release.
+INSTANT is the time whose state it holds. A backup has none if it is unfinished,
+or was taken while a member ran an earlier release.
 
 A backup is "damaged" if a job has found one of its files missing or damaged.`,
 		Example: `  starling backup ls /mnt/backups`,
@@ -208,10 +208,10 @@ func backupRemarks(b admin.Backup) string {
 func newBackupShowCommand(a *cli.App) *cobra.Command {
 	var id string
 	cmd := &cobra.Command{
-		Use:   "show [TARGET]",
+		Use:   "show [TARGET | ID]",
 		Short: "Show a backup and its buckets",
-		Long: `Show when a backup was created, by which node, and how many keys it holds for
-each bucket.`,
+		Long: `Show a backup's instant, when and by which node it was created, and how many keys
+it holds for each bucket.`,
 		Example: `  starling backup show /mnt/backups`,
 		Args:    optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -477,8 +477,13 @@ func printJob(a *cli.App, j admin.BackupJob) error {
 		l = append(l, restoreLines(j)...)
 	case j.State != admin.JobDone:
 	case kind == admin.JobCreate:
-		l.Add(cli.Green, "Backup %s is complete: %s read %s and uploaded %s (keys and tombstones), %s in total.",
-			j.Backup, j.Node, words.Bytes(j.ReadBytes), words.Count(j.Keys, "object"), words.Bytes(j.SentBytes))
+		var instant string
+		if !j.Instant.IsZero() {
+			instant = fmt.Sprintf(" It holds the instant %s.", j.Instant)
+		}
+		l.Add(cli.Green, "Backup %s is complete: %s read %s and uploaded %s (keys and tombstones), %s in total.%s",
+			j.Backup, j.Node, words.Bytes(j.ReadBytes), words.Count(j.Keys, "object"), words.Bytes(j.SentBytes),
+			instant)
 	case kind == admin.JobVerify:
 		l.Add(cli.Green, "No damage found: verified %s with %s, %s in total.",
 			words.Count(j.Total, "part"), words.Count(j.Keys, "object"), words.Bytes(j.FetchedBytes))

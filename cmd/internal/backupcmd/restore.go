@@ -69,7 +69,7 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 
 	f := cmd.Flags()
 	f.StringVar(&r.Backup, "backup", "", "restore the backup with this `ID`")
-	f.Func("at", "restore the latest backup completed by this `time`, such as 2026-03-01T12:00:00Z",
+	f.Func("at", "restore the latest backup of an instant up to this `time`, such as 2026-03-01T12:00:00Z",
 		func(text string) (err error) {
 			if r.At.Time, err = time.Parse(time.RFC3339, text); err != nil {
 				return errors.New("must be a date and time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z)")
@@ -157,6 +157,10 @@ func restoreLines(j admin.BackupJob) (l cli.Lines) {
 		if n > 0 {
 			l.Add(cli.Plain, format, words.Count(n, "key"))
 		}
+	}
+
+	if j.Request.DryRun && !j.Instant.IsZero() {
+		l.Add(cli.Plain, "The backup holds the instant %s.", j.Instant)
 	}
 
 	add(j.Equal, "Kept %s that already had the backup's data.")

@@ -63,6 +63,15 @@ func NewID(now time.Time) string {
 	return now.UTC().Format(idTime) + "-" + strings.ToLower(rand.Text()[:8])
 }
 
+// AgeKey returns a string that orders backups by their instants. A backup without one counts from
+// the time in its ID, which is known even if its manifest is unreadable.
+func AgeKey(b admin.Backup) string {
+	if b.Instant.IsZero() {
+		return b.ID
+	}
+	return b.Instant.UTC().Format(idTime)
+}
+
 func fileOf(id string, state admin.BackupState) string {
 	if state == admin.BackupUnfinished {
 		return running.file(id)
