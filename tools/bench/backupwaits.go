@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -26,6 +28,7 @@ type waitsBench struct {
 	harness.BackupRun
 	hot   int
 	pause time.Duration
+	jobs  []admin.BackupJob // of the current measurement
 }
 
 // backupWaits measures how long backups take, and how long they make requests wait.
@@ -34,10 +37,11 @@ func backupWaits(b *harness.Bench, f *flag.FlagSet) func(context.Context) error 
 	rate := f.Int("rate", 500, "requests per second, at most")
 	count := f.Int("rounds", 3, "number of backups of each kind, and of freezes")
 	previous := f.String("previous", "", "built `checkout` of the previous release, which takes every other backup")
+	target := f.String("target", "", "`directory` for the backups, if they should not share the nodes' disk")
 
 	return func(ctx context.Context) error {
 		r := &waitsBench{hot: 1 + *keys/100, pause: 16 * time.Second / time.Duration(*rate)}
-		r.BackupRun = harness.BackupRun{Bench: b, Target: b.BackupTarget()}
+		r.BackupRun = harness.BackupRun{Bench: b, Target: cmp.Or(*target, b.BackupTarget())}
 		if err := r.Prepare(ctx, *keys); err != nil {
 			return err
 		}
@@ -45,20 +49,28 @@ func backupWaits(b *harness.Bench, f *flag.FlagSet) func(context.Context) error 
 			return err
 		}
 
-		b.Row("DURING\tSECONDS\tREAD MB\tREQUESTS\tLONGEST MS\tFAILED\t")
+		b.Row("DURING\tSECONDS\tREAD MB\tREQUESTS\tLONGEST MS\tAT AN INSTANT\tFAILED\t")
 		if err := r.compareReleases(ctx, *count, *previous); err != nil {
 			return err
 		}
 
-		freeze := func(ctx context.Context) error { return r.freeze(ctx, *count) }
-		_, err := r.measure(ctx, "freezes", false, func() (int64, error) { return 0, freeze(ctx) })
-		if err == nil {
-			_, err = r.measure(ctx, "freezes and backups", true, func() (int64, error) {
-				return r.backUpDuring(ctx, freeze)
-			})
+		wait := func() error { return sleep.For(ctx, b.Shorten(time.Minute)) }
+		if _, err := r.measure(ctx, "nothing", wait); err != nil {
+			return err
 		}
+		if _, err := r.measure(ctx, "freezes", func() error { return r.freeze(ctx, *count) }); err != nil {
+			return err
+		}
+		_, err := r.measure(ctx, "freezes and backups", func() error { return r.backUpDuringFreezes(ctx, *count) })
 		return err
 	}
+}
+
+// backUp takes a backup, and adds it to r.jobs.
+func (r *waitsBench) backUp(ctx context.Context, isFull bool) error {
+	job, err := r.RunJob(ctx, r.Client, admin.BackupRequest{Kind: admin.JobCreate, Full: isFull})
+	r.jobs = append(r.jobs, job)
+	return err
 }
 
 // compareReleases takes pairs of a full and an incremental backup. If previous is not empty, the
@@ -73,7 +85,6 @@ func (r *waitsBench) compareReleases(ctx context.Context, count int, previous st
 	var seconds [2][2][]float64 // by program and kind
 	for round := range count * len(scripts) {
 		p := round % len(scripts)
-		isToday := p == len(scripts)-1
 		if previous != "" {
 			if err := r.restartWith(ctx, scripts[p]); err != nil {
 				return err
@@ -81,14 +92,11 @@ func (r *waitsBench) compareReleases(ctx context.Context, count int, previous st
 		}
 
 		for k, name := range kinds {
-			if !isToday {
+			if p < len(scripts)-1 {
 				name += ", previous release"
 			}
 
-			took, err := r.measure(ctx, name, isToday, func() (int64, error) {
-				job, err := r.RunJob(ctx, r.Client, admin.BackupRequest{Kind: admin.JobCreate, Full: k == 0})
-				return job.ReadBytes, err
-			})
+			took, err := r.measure(ctx, name, func() error { return r.backUp(ctx, k == 0) })
 			if err != nil {
 				return err
 			}
@@ -123,33 +131,35 @@ func (r *waitsBench) freeze(ctx context.Context, count int) (err error) {
 	return err
 }
 
-// backUpDuring takes one incremental backup after another until run has returned.
-func (r *waitsBench) backUpDuring(ctx context.Context, run func(context.Context) error) (readBytes int64, err error) {
+// backUpDuringFreezes takes one incremental backup after another while [waitsBench.freeze] runs.
+func (r *waitsBench) backUpDuringFreezes(ctx context.Context, count int) (err error) {
 	ended := make(chan error, 1)
-	go func() { ended <- run(ctx) }()
+	go func() { ended <- r.freeze(ctx, count) }()
 
 	for err == nil && len(ended) == 0 {
-		var job admin.BackupJob
-		job, err = r.RunJob(ctx, r.Client, admin.BackupRequest{Kind: admin.JobCreate})
-		readBytes += job.ReadBytes
+		err = r.backUp(ctx, false)
 	}
-	return readBytes, errors.Join(err, <-ended)
+	return errors.Join(err, <-ended)
+}
+
+// A timedRequest is a request that has ended.
+type timedRequest struct {
+	began time.Time
+	took  time.Duration
+	err   error
 }
 
 // measure adds a row for the requests during run, and returns how long run has taken.
-func (r *waitsBench) measure(
-	ctx context.Context, name string, hasGoal bool, run func() (readBytes int64, _ error),
-) (time.Duration, error) {
+func (r *waitsBench) measure(ctx context.Context, name string, run func() error) (time.Duration, error) {
 	traffic := harness.StandardTraffic(harness.OpUpdate)
 	value := traffic.Values()
 
-	var mu sync.Mutex
-	var requests, failed int
-	var longest time.Duration
+	var requests [16][]timedRequest // by client
 	var clients sync.WaitGroup
 	working, stop := context.WithCancel(ctx)
 	clients.Go(func() {
-		harness.Repeat(working, 16, func(int) time.Duration { return rand.N(2 * r.pause) }, func(worker int) {
+		pause := func(int) time.Duration { return rand.N(2 * r.pause) }
+		harness.Repeat(working, len(requests), pause, func(worker int) {
 			var err error
 			key, began := strconv.Itoa(rand.N(r.hot/16+1)*16+worker), time.Now() // No two clients share a key.
 			if rand.N(2) == 0 {
@@ -157,26 +167,47 @@ func (r *waitsBench) measure(
 			} else {
 				_, err = r.Client.Get(ctx, traffic.Bucket(), key, nil)
 			}
-
-			mu.Lock()
-			defer mu.Unlock()
-			if requests, longest = requests+1, max(longest, time.Since(began)); err != nil {
-				lab.Logf("%s: %v", name, err)
-				failed++
-			}
+			requests[worker] = append(requests[worker], timedRequest{began, time.Since(began), err})
 		})
 	})
 
+	r.jobs = nil
 	began := time.Now()
-	readBytes, err := run()
+	err := run()
 	took := time.Since(began)
 	stop()
 	clients.Wait()
 
-	r.Row("%s\t%.1f\t%.1f\t%d\t%s\t%d\t", name, took.Seconds(), float64(readBytes)/1e6, requests, ms(longest), failed)
-	if hasGoal && (longest > backupWaitLimit || failed > 0) {
-		r.RecordSpeedMiss("%s: a longest wait of %s ms and %d failures, wanted at most %v and none",
-			name, ms(longest), failed, backupWaitLimit)
-	}
+	r.report(name, took, slices.Concat(requests[:]...))
 	return took, err
+}
+
+// report adds a row. A request counts as at an instant if it ran within a second of one.
+func (r *waitsBench) report(name string, took time.Duration, requests []timedRequest) {
+	var readBytes int64
+	var instants []time.Time
+	for _, job := range r.jobs {
+		if readBytes += job.ReadBytes; !job.Instant.IsZero() {
+			instants = append(instants, job.Instant.Time)
+		}
+	}
+
+	var longest, atInstant time.Duration
+	var failures []string
+	for _, q := range requests {
+		if longest = max(longest, q.took); q.err != nil {
+			failures = append(failures, name+": "+q.err.Error())
+		}
+		if slices.ContainsFunc(instants, func(t time.Time) bool { return t.Sub(q.began).Abs() < q.took+time.Second }) {
+			atInstant = max(atInstant, q.took)
+		}
+	}
+
+	r.Row("%s\t%.1f\t%.1f\t%d\t%s\t%s\t%d\t",
+		name, took.Seconds(), float64(readBytes)/1e6, len(requests), ms(longest), ms(atInstant), len(failures))
+	r.NoteFailures(failures)
+	if len(instants) > 0 && (longest > backupWaitLimit || len(failures) > 0) {
+		r.RecordSpeedMiss("%s: a longest wait of %s ms and %d failures, wanted at most %v and none",
+			name, ms(longest), len(failures), backupWaitLimit)
+	}
 }
