@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
@@ -165,8 +166,18 @@ func TestSnapshotEndsBeforeItFillsTheDisk(t *testing.T) {
 func TestErasureRemovesWhatASnapshotHasKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewMem()
-		s := mustOpen(t, small(fs))
+		o := small(fs)
+		o.tuneEngine = func(o *pebble.Options) { // No later write overlaps the table with the value.
+			for i := range o.TargetFileSizes {
+				o.TargetFileSizes[i] = 8 << 10
+			}
+		}
+		s := mustOpen(t, o)
 		defer mustClose(t, s)
+
+		for i := range 200 {
+			mustPut(t, s, testRef(uint32(i%4), key(i)), nil, string(noise(uint64(100+i), 500)))
+		}
 
 		ref, secret := testRef(1, "old"), string(noise(1, 40))
 		mustPut(t, s, ref, nil, secret)
