@@ -115,6 +115,7 @@ func TestErrorsSurviveRPC(t *testing.T) {
 		"too large":         {object.ErrTooLarge, 9, false, false},
 		"over quota":        {store.ErrOverQuota, 65, false, false},
 		"disk full":         {store.ErrDiskFull, 10, true, false},
+		"large snapshot":    {store.ErrSnapshotTooLarge, 68, true, false},
 		"stalled":           {store.ErrStalled, 47, true, false},
 		"corrupt":           {store.ErrCorrupt, 11, true, false},
 		"closed":            {store.ErrClosed, 12, true, false},

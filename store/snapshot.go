@@ -28,7 +28,8 @@ var ErrSnapshotEnded = errors.New("store: the snapshot has ended")
 var (
 	errSnapshotClosed = errors.New("it was closed")
 	errSnapshotRepair = errors.New("a damaged table is being replaced")
-	errSnapshotSpace  = errors.New("the overwritten data that it keeps would fill the disk")
+	// ErrSnapshotTooLarge is the cause if the pinned rows have outgrown the free space.
+	ErrSnapshotTooLarge = errors.New("the overwritten data that it keeps would fill the disk")
 )
 
 // A Snapshot is a [View] of one moment. Rows that are overwritten or deleted later stay on disk
@@ -183,7 +184,7 @@ func (p *Snapshot) guardSpace(pinnedBefore uint64) {
 			measuredAt = counter
 			if measured, _, err = e.pinnedBytes(); err == nil && measured > room {
 				e.log.Warn("ending the snapshot of a backup to save disk space", "pinned_bytes", measured)
-				p.end(errSnapshotSpace)
+				p.end(ErrSnapshotTooLarge)
 			}
 		}
 	}

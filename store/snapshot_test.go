@@ -156,7 +156,7 @@ func TestSnapshotEndsBeforeItFillsTheDisk(t *testing.T) {
 		wantState(p, nil)
 
 		setRoom(keys * valueBytes / 2)
-		wantState(p, errSnapshotSpace)
+		wantState(p, ErrSnapshotTooLarge)
 		if _, size, err := s.engine.pinnedBytes(); err != nil || size > keys*valueBytes*5/4 {
 			t.Errorf("after the snapshot, the tables have %d bytes, with the error %v", size, err)
 		}

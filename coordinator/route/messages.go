@@ -22,7 +22,7 @@ func init() {
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
 		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: datatype.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
 		43: object.ErrLateAttempt, 44: ErrDiskHangs, 47: store.ErrStalled, 63: store.ErrIndexNotReady,
-		66: store.ErrSealed,
+		66: store.ErrSealed, 68: store.ErrSnapshotTooLarge,
 	})
 
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{

@@ -18,6 +18,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/replica"
 )
@@ -190,12 +191,13 @@ func (c *cluster) hold(ctx context.Context, in *instant, stages []stage) error {
 	return c.blame(errs...)
 }
 
-// blame counts each error against its member, unless it is due to a change of the cluster map. It
-// returns the first error.
+// blame counts each error against its member, and returns the first. A change of the cluster map
+// does not count. Neither does a lack of space, because that member may have the only copy of a
+// sloppy write.
 func (c *cluster) blame(errs ...error) error {
 	for _, err := range errs {
 		failed, ok := errors.AsType[*memberError](err)
-		if !ok || errors.Is(err, replica.ErrStaleRing) {
+		if !ok || errors.Is(err, replica.ErrStaleRing) || errors.Is(err, store.ErrSnapshotTooLarge) {
 			continue
 		}
 

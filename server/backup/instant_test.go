@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 
 	"starling/client/admin"
 	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/server/backup/archive"
 	"starling/store"
@@ -179,6 +181,20 @@ func TestBackupFailsIfNoInstantLasts(t *testing.T) {
 		if job := s.succeeds(incremental); job.Keys != 0 {
 			s.t.Errorf("the next backup has copied %d keys again", job.Keys)
 		}
+	})
+}
+
+// The backup could complete without the first owner, which has the only copy of a write.
+func TestMemberWithoutSpaceIsNotSkipped(t *testing.T) {
+	withFakeS3(t, "space", func(s *site) {
+		s.hold(object.Ref{Bucket: "b", Key: "k"}, older, 0)
+		s.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if q, ok := call.Request.(*rootRequest); ok && q.Snapshot != 0 && call.To == s.id(0) {
+				return store.ErrSnapshotTooLarge
+			}
+			return next(ctx, call)
+		})
+		s.fails(full, "would fill the disk")
 	})
 }
 

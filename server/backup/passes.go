@@ -11,6 +11,7 @@ import (
 
 	"starling/client/admin"
 	"starling/internal/invariant"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
@@ -56,6 +57,9 @@ func (br *backupRun) saveAll(ctx context.Context) error {
 
 		if br.due = nil; attempt == 1 {
 			giveUpAt = time.Now().Add(retryTimeout)
+		}
+		if sleep.For(ctx, retryBackoff.Delay(attempt)) != nil {
+			return context.Cause(ctx)
 		}
 	}
 }
