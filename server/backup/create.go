@@ -178,6 +178,7 @@ func (br *backupRun) run(ctx context.Context) error {
 	saved := make(chan struct{})
 	g.Go(func() error {
 		defer close(saved)
+		// Even listing the parts can take minutes, in which the run must keep writing checkpoints.
 		if err := br.saveAll(ctx); err != nil {
 			return err
 		}

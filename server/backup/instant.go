@@ -25,7 +25,7 @@ import (
 
 const (
 	// A job waits holdPatience for a member to hold its writes, in addition to the time that its
-	// probe has taken. It doubles that for each instant that the member has spoiled. A member
+	// probe has taken. It doubles that for each earlier failure of that member. A member
 	// resumes its writes by itself releaseMargin after the job's last deadline, and never holds
 	// them beyond maxHold.
 	holdPatience, releaseMargin, maxHold = 100 * time.Millisecond, 50 * time.Millisecond, 5 * time.Second
@@ -33,8 +33,8 @@ const (
 	probeLimit = time.Second
 	// After a late hold, a job pauses for holdRest, so that no request meets several of them.
 	holdRest = 5 * holdPatience
-	// A member is left out once it has spoiled maxSpoiled of a job's instants.
-	maxSpoiled = 5
+	// A member is left out once it has made maxBlamed of a job's instants fail.
+	maxBlamed = 5
 	// closeTimeout limits the wait for the members to close their snapshots.
 	closeTimeout = time.Second
 )
@@ -136,8 +136,8 @@ func (c *cluster) planStages(took map[ring.NodeID]time.Duration) (stages []stage
 
 	var rest stage
 	for _, id := range slices.SortedFunc(maps.Keys(took), ring.NodeID.Compare) {
-		patience := holdPatience<<min(c.spoiled[id], maxSpoiled) + took[id]
-		if c.spoiled[id] > 0 || took[id] > usual+holdPatience/2 {
+		patience := holdPatience<<min(c.blamed[id], maxBlamed) + took[id]
+		if c.blamed[id] > 0 || took[id] > usual+holdPatience/2 {
 			// Its release may be as slow as its hold.
 			stages = append(stages, stage{[]ring.NodeID{id}, patience, 2 * patience})
 		} else {
@@ -201,7 +201,7 @@ func (c *cluster) blame(errs ...error) error {
 			continue
 		}
 
-		if c.spoiled[failed.id]++; c.spoiled[failed.id] >= maxSpoiled {
+		if c.blamed[failed.id]++; c.blamed[failed.id] >= maxBlamed {
 			c.excluded[failed.id] = exclusion{time.Now().Add(exclusionPeriod), failed}
 			c.opts.Logger.Warn("backup leaves out a member that keeps failing", "err", failed)
 		}

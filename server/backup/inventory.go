@@ -159,10 +159,10 @@ func (i *inventory) require(partition uint32, q ring.Quorum) error {
 // cluster gives a job access to the members. It is safe for concurrent use.
 type cluster struct {
 	*job
-	// instant, unless it is nil, is the inventory of all steps. spoiled counts the instants that
+	// instant, unless it is nil, is the inventory of all steps. blamed counts the instants that
 	// each member has made fail. Both change only while no step runs.
 	instant *instant
-	spoiled map[ring.NodeID]int
+	blamed  map[ring.NodeID]int
 
 	sem chan struct{} // A lock that is held while taking an inventory. It guards the fields below.
 
@@ -182,7 +182,7 @@ type exclusion struct {
 func newCluster(j *job) *cluster {
 	return &cluster{
 		job:      j,
-		spoiled:  map[ring.NodeID]int{},
+		blamed:   map[ring.NodeID]int{},
 		sem:      make(chan struct{}, 1),
 		excluded: map[ring.NodeID]exclusion{},
 		missed:   map[string]bool{},

@@ -20,7 +20,7 @@ import (
 )
 
 // A backup fails once it has lost minInstants instants, and has kept losing them for retryTimeout.
-const minInstants = 2 * maxSpoiled
+const minInstants = 2 * maxBlamed
 
 // notOneInstant is the note about a backup that has no instant.
 const notOneInstant = "This backup is not of one instant, because a member ran an earlier release. " +
