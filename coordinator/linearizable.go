@@ -167,6 +167,11 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 	return c.decide(ctx, paxos.Request{Ref: object.Ref{Bucket: bucket, Key: key}, Change: change, IsFirstAttempt: true})
 }
 
+// Unfinished is [paxos.Service.Unfinished].
+func (c *Coordinator) Unfinished(bucket string, limit int) []string {
+	return c.registers.Unfinished(bucket, limit)
+}
+
 func (c *Coordinator) decide(ctx context.Context, req paxos.Request) (paxos.Decision, error) {
 	if batchOf(ctx) != nil {
 		ctx = withBatch(ctx, nil)

@@ -73,6 +73,7 @@ type round struct {
 	positions   []string
 	linked      []linkedPosition
 	oversized   []string
+	unfinished  []string
 	counts      []partitionCount
 	isEstimated bool
 
@@ -608,6 +609,7 @@ func (rd *round) addRows(call *listCall, owner ring.NodeID) {
 
 	rd.addPositions(a)
 	rd.oversized = append(rd.oversized, a.Oversized...)
+	rd.unfinished = append(rd.unfinished, a.Unfinished...)
 	if !a.Done && (rd.done || rd.req.Span.Compare(a.UpTo, rd.upTo) < 0) {
 		rd.done, rd.upTo = false, a.UpTo
 	}

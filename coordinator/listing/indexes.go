@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"sync"
 
 	"starling/internal/invariant"
@@ -45,16 +46,37 @@ func (l *Lister) scanIndex(ctx context.Context, req scanRequest, partitions []ui
 		return l.countKeys(ctx, scan, x.Counted)
 	}
 
+	// The scan takes its snapshot between the two lists of unfinished writes.
+	unfinished := l.unfinishedKeys(req.Bucket, nil)
 	res, err := l.c.Replica.Indexes().Scan(ctx, scan, int(req.Limit), int(req.MaxRows))
+	unfinished = l.unfinishedKeys(req.Bucket, unfinished)
+
 	l.metrics.entriesRead.Add(float64(len(res.Positions) + res.Skipped))
 	return scanReply{
-		Positions: res.Positions,
-		Links:     res.Links,
-		Oversized: res.Oversized,
-		Done:      res.Done,
-		UpTo:      res.UpTo,
-		Dead:      clampRows(res.Skipped),
+		Positions:  res.Positions,
+		Links:      res.Links,
+		Oversized:  res.Oversized,
+		Unfinished: unfinished,
+		Done:       res.Done,
+		UpTo:       res.UpTo,
+		Dead:       clampRows(res.Skipped),
 	}, err
+}
+
+// maxUnfinished limits [scanReply.Unfinished]. A list of this length may be incomplete.
+const maxUnfinished = 2048
+
+// unfinishedKeys returns the union of keys and the bucket's keys that this node has not finished
+// writing.
+func (l *Lister) unfinishedKeys(bucket string, keys []string) []string {
+	if !l.c.Replica.Properties(bucket).Mode.Type().NeedsConsensus() {
+		return nil
+	}
+
+	keys = append(keys, l.c.Unfinished(bucket, maxUnfinished)...)
+	slices.Sort(keys)
+	keys = slices.Compact(keys)
+	return keys[:min(len(keys), maxUnfinished)]
 }
 
 func clampRows(n int) uint32 { return uint32(min(n, math.MaxInt32)) }

@@ -283,6 +283,7 @@ type scanReply struct {
 	// partitions. Dead is then the number of other entries that the owner has read.
 	Positions        []string
 	Links, Oversized []string // see [store.ScannedEntries]
+	Unfinished       []string // see [coordinator.Coordinator.Unfinished]
 	Counts           []uint64
 	Hashes           []uint32 // see [store.CountedKeys]
 	IsEstimated      bool

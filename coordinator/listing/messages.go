@@ -145,6 +145,7 @@ func codeScanReply(c *codec.Codec, a *scanReply) {
 	c.Texts(10, &a.Oversized, index.Layout{}.MaxOversized())
 	c.Texts(11, &a.Links, maxScanRows)
 	codec.Packed(c, 12, &a.Hashes, ring.MaxPartitions)
+	c.Texts(13, &a.Unfinished, maxUnfinished)
 }
 
 func codeBucket(c *codec.Codec, bucket *string) { c.Text(1, bucket, codec.MaxName) }

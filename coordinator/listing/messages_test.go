@@ -42,11 +42,14 @@ func messages() []rpctest.Message {
 	scan.IsCurrent, scan.Floor, durableScan.Index = true, "\x05", &scan
 	scan.Counted = &countedQuery{equalTo(true).Equal, condition.Values, document.Filter{condition}}
 
+	earlier = append(earlier, rpctest.Partial(rpctest.Of("list-reply-links", reply, listMethod.Reply))...)
+	reply.Unfinished = []string{"rooks"}
+
 	return append(earlier,
 		rpctest.Of("index-status-request", "birds", indexStatusMethod.Request),
 		rpctest.Of("index-status-reply-paused", []store.IndexStatus{status}, indexStatusMethod.Reply),
 		rpctest.Of("list-request-count", durableScan, listMethod.Request),
-		rpctest.Of("list-reply-links", reply, listMethod.Reply),
+		rpctest.Of("list-reply-unfinished", reply, listMethod.Reply),
 	)
 }
 

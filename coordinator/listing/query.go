@@ -95,7 +95,7 @@ func (l *Lister) Query(ctx context.Context, req QueryRequest) (Page, error) {
 	err := l.inServedLayout(&req, func() error {
 		span, _ := req.Query.Span()
 		q = &query{l: l, req: &req, start: span.Past(req.After), rest: span.Past(req.After), isRead: map[string]bool{}}
-		q.maxBytes, q.oversized = cmp.Or(req.MaxBytes, l.bounds.bytes), map[string]string{}
+		q.maxBytes, q.located = cmp.Or(req.MaxBytes, l.bounds.bytes), map[string]string{}
 		defer func() { l.metrics.documentsRead.Add(float64(q.reads)) }()
 		return q.run(ctx)
 	})
@@ -138,8 +138,9 @@ type query struct {
 	done        bool
 
 	isRead map[string]bool // by key
-	// oversized holds the position of each oversized key that has been read, or "" if it has none.
-	oversized map[string]string
+	// located holds the position of each key that has been read without an entry, or "" if it has
+	// none.
+	located map[string]string
 	// found holds the matching documents whose positions are in start, in order. The last of them
 	// may still be in rest.
 	found           []match
@@ -197,7 +198,7 @@ func (q *query) runRound(ctx context.Context, limit, maxRows int) error {
 	q.skipped += rd.deadRows
 	q.isPartial = q.isPartial || rd.isPartial()
 
-	if err := q.locateOversized(ctx, rd); err != nil {
+	if err := q.locateWithoutEntries(ctx, rd); err != nil {
 		return err
 	}
 
@@ -261,31 +262,61 @@ func (q *query) addFirstPositions(rd *round) {
 	}
 }
 
-// locateOversized adds to rd the positions of the keys that are [index.Oversized]. It keeps none of
-// their documents, which could otherwise fill the page before it has made any progress.
-func (q *query) locateOversized(ctx context.Context, rd *round) error {
-	slices.Sort(rd.oversized)
-
-	for _, key := range slices.Compact(rd.oversized) {
-		if _, isLocated := q.oversized[key]; !isLocated {
-			get := q.newGet(rd, key)
-
-			var res coordinator.BatchResult
-			res.Get, res.Err = q.l.c.Get(ctx, *get)
-			q.countRead(res)
-
-			m, _, err := q.locate(ctx, *get, res)
-			if err != nil {
-				return err
-			}
-			q.oversized[key] = m.position
+// keysWithoutEntries returns the keys of rd that may match although no owner has reported an entry
+// for them.
+//
+// An unfinished write replaces the entries at some owners of a register, but may never take effect.
+// The acknowledged value may then remain only at an owner that has not responded.
+func (rd *round) keysWithoutEntries() ([]string, error) {
+	keys := rd.oversized
+	if rd.asksAllOwners && slices.ContainsFunc(rd.parts, lacksOwner) {
+		if len(rd.unfinished) >= maxUnfinished {
+			return nil, fmt.Errorf("%w: an owner is missing, and too many writes are unfinished", rpc.ErrOverloaded)
 		}
 
-		if position := q.oversized[key]; q.rest.Contains(position) {
-			rd.positions = append(rd.positions, position)
+		keys = append(keys, slices.DeleteFunc(rd.unfinished, func(key string) bool {
+			p := rd.partOf(key)
+			return p == nil || !lacksOwner(*p)
+		})...)
+	}
+
+	slices.Sort(keys)
+	return slices.Compact(keys), nil
+}
+
+func lacksOwner(p listPart) bool { return !p.tally.HaveAllVoted() }
+
+// locateWithoutEntries adds to rd the positions of [round.keysWithoutEntries]. It keeps none of
+// their documents, which could otherwise fill the page before it has made any progress.
+func (q *query) locateWithoutEntries(ctx context.Context, rd *round) error {
+	keys, err := rd.keysWithoutEntries()
+	if err != nil {
+		return err
+	}
+
+	var gets []coordinator.BatchOp
+	for _, key := range keys {
+		if _, isLocated := q.located[key]; !isLocated {
+			gets = append(gets, coordinator.BatchOp{Get: q.newGet(rd, key)})
 		}
 	}
 
+	for batch := range slices.Chunk(gets, maxReads) {
+		for i, res := range q.l.c.Batch(ctx, batch) {
+			q.countRead(res)
+			m, _, err := q.locate(ctx, *batch[i].Get, res)
+			if err != nil {
+				return err
+			}
+			q.located[batch[i].Get.Key] = m.position
+		}
+	}
+
+	for _, key := range keys {
+		if position := q.located[key]; q.rest.Contains(position) {
+			rd.positions = append(rd.positions, position)
+		}
+	}
 	return nil
 }
 
@@ -352,12 +383,6 @@ func (q *query) consistencyFor(rd *round, key string) coordinator.Consistency {
 
 // add records the result of a get, and keeps its document if that belongs on this or a later page.
 func (q *query) add(ctx context.Context, get coordinator.GetRequest, res coordinator.BatchResult) error {
-	// The first key of a batch must be read, even if later keys have used up the batch's limit.
-	if errors.Is(res.Err, coordinator.ErrBatchFull) {
-		res.Get, res.Err = q.l.c.Get(ctx, get)
-		q.countRead(res)
-	}
-
 	m, ok, err := q.locate(ctx, get, res)
 	if err != nil {
 		return err
@@ -379,6 +404,12 @@ func (q *query) add(ctx context.Context, get coordinator.GetRequest, res coordin
 func (q *query) locate(
 	ctx context.Context, get coordinator.GetRequest, res coordinator.BatchResult,
 ) (_ match, ok bool, _ error) {
+	// This key must be read, even if other keys have used up the batch's limit.
+	if errors.Is(res.Err, coordinator.ErrBatchFull) {
+		res.Get, res.Err = q.l.c.Get(ctx, get)
+		q.countRead(res)
+	}
+
 	if _, lacksQuorum := errors.AsType[*route.QuorumError](res.Err); lacksQuorum && q.req.AllowPartial {
 		invariant.Rare("listing: an owner fails between the two steps of a partial query")
 		get.Consistency, q.isPartial = coordinator.Consistency{R: 1, Strict: true}, true
@@ -437,8 +468,7 @@ func (l *Lister) runIndexRound(ctx context.Context, scan scanRequest, of Request
 		before := l.c.Replica.ChangeCount()
 		rd, err := l.newRound(scan, of, false)
 		if err == nil {
-			// An unfinished write replaces the entries at some owners of a register, but may
-			// never take effect. The acknowledged value may then remain at only one owner.
+			// See keysWithoutEntries.
 			rd.asksAllOwners = of.Consistency.NeedsConsensus() && !scan.Index.IsCount
 			err = rd.run(ctx)
 		}

@@ -18,6 +18,7 @@ import (
 
 	"starling/coordinator"
 	"starling/coordinator/route"
+	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store"
@@ -710,49 +711,130 @@ func TestPartialPages(t *testing.T) {
 	}
 }
 
-// One owner has missed the acknowledged write, and another has replaced it with a write that has
-// failed. A read without the latter owner still returns the acknowledged document. A query must
-// therefore either return that document too, or make the failed write take effect.
+// newUnfinishedWrite returns a cluster in which owners[stale] has missed the acknowledged value of
+// the key "k". owners[0] has replaced that value with a write that no other owner has received, and
+// that has failed unless isRunning is true.
+func newUnfinishedWrite(t *testing.T, stale int, isRunning bool) (c *queryCluster, owners []ring.NodeID) {
+	c = newQueryCluster(t, 3, datatype.Linearizable, "/n")
+	c.reportAllAlive.Store(true)
+	owners = c.owners("k")
+	put := func(value string) error {
+		req := plainReq("k", value)
+		req.Consistency = agreed
+		_, err := c.put(owners[0], req)
+		return err
+	}
+
+	c.Net.SetFault(rpctest.Down, owners[stale])
+	if err := put(`{"n":1}`); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()
+
+	if isRunning {
+		c.Net.SetFault(rpctest.Hung, owners[1:]...)
+		done := make(chan error)
+		go func() { done <- put(`{"n":2}`) }()
+		t.Cleanup(func() { <-done })
+	} else if c.Net.SetFault(rpctest.Down, owners[1:]...); put(`{"n":2}`) == nil {
+		t.Fatal("a write succeeded with one owner")
+	}
+
+	synctest.Wait()
+	return c, owners
+}
+
+// A read without the proposer still returns the acknowledged document. A query must therefore
+// either return that document too, or make the unfinished write take effect.
 func TestUnfinishedWriteHidesNoDocument(t *testing.T) {
 	for at := range 3 {
 		for stale := 1; stale <= 2; stale++ {
-			synctest.Test(t, func(t *testing.T) {
-				c := newQueryCluster(t, 3, datatype.Linearizable, "/n")
-				c.reportAllAlive.Store(true)
-				owners := c.owners("k")
-				put := func(value string) error {
-					req := plainReq("k", value)
-					req.Consistency = agreed
-					_, err := c.put(owners[0], req)
-					synctest.Wait()
-					return err
+			for _, lacksOwner := range []bool{false, true} {
+				if lacksOwner && at == 3-stale {
+					continue
 				}
 
-				c.Net.SetFault(rpctest.Down, owners[stale])
-				if err := put(`{"n":1}`); err != nil {
-					t.Fatal(err)
-				}
-				c.Net.SetFault(rpctest.Down, owners[1:]...)
-				if err := put(`{"n":2}`); err == nil {
-					t.Fatal("a write succeeded with one owner")
-				}
+				synctest.Test(t, func(t *testing.T) {
+					c, owners := newUnfinishedWrite(t, stale, false)
+					c.Net.SetFault(rpctest.Healthy, owners...)
+					if lacksOwner {
+						c.Net.SetFault(rpctest.Down, owners[3-stale])
+					}
 
-				c.Net.SetFault(rpctest.Healthy, owners...)
-				c.untilUsable(owners[0])
-				first, err := c.query(owners[at], QueryRequest{Query: equalTo(1)})
-				if err != nil {
-					t.Fatal(err)
-				}
+					first, err := c.query(owners[at], QueryRequest{Query: equalTo(1)})
+					if err != nil {
+						t.Fatal(err)
+					}
 
-				c.Net.SetFault(rpctest.Down, owners[0])
-				second, err := c.query(owners[1], QueryRequest{Query: equalTo(1)})
-				if err != nil || len(first.Entries) != len(second.Entries) {
-					t.Errorf("owner %d has found %q, but a later query finds %q and %v",
-						at, names(first.Entries), names(second.Entries), err)
-				}
-			})
+					c.Net.SetFault(rpctest.Healthy, owners...)
+					c.Net.SetFault(rpctest.Down, owners[0])
+					second, err := c.query(owners[1], QueryRequest{Query: equalTo(1)})
+					if err != nil || len(first.Entries) != len(second.Entries) {
+						t.Errorf("owner %d has found %q, but a later query finds %q and %v",
+							at, names(first.Entries), names(second.Entries), err)
+					}
+				})
+			}
 		}
 	}
+}
+
+func TestProposerReportsAWriteUntilItIsFinished(t *testing.T) {
+	for _, isRunning := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c, owners := newUnfinishedWrite(t, 1, isRunning)
+			unfinished := func() []string { return c.Coordinators[owners[0]].Unfinished("b", maxUnfinished) }
+
+			for range 2 {
+				if keys := unfinished(); !slices.Equal(keys, []string{"k"}) {
+					t.Fatalf("the proposer reports %q while it has no quorum", keys)
+				}
+				time.Sleep(time.Minute)
+			}
+
+			c.Net.SetFault(rpctest.Healthy, owners[1])
+			time.Sleep(time.Minute)
+			if keys := unfinished(); len(keys) > 0 {
+				t.Errorf("the proposer reports %q although it has a quorum", keys)
+			}
+
+			c.Net.SetFault(rpctest.Healthy, owners...)
+			c.Net.SetFault(rpctest.Down, owners[0])
+			page, err := c.query(owners[1], QueryRequest{Query: equalTo(2)})
+			if err != nil || len(page.Entries) != 1 {
+				t.Errorf("the other owners find %q and %v", names(page.Entries), err)
+			}
+		})
+	}
+}
+
+func TestQueryWithoutAnOwnerFailsRatherThanSkipUnfinishedWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.Linearizable, "/n")
+		c.reportAllAlive.Store(true)
+		putAll := func(value string) {
+			for i := range maxUnfinished + 1 {
+				req := plainReq(fmt.Sprint(i), value)
+				req.Consistency = agreed
+				_, _ = c.put(c.IDs[0], req)
+			}
+			synctest.Wait()
+		}
+
+		putAll(`{"n":1}`)
+		c.Net.SetFault(rpctest.Down, c.IDs[1:]...)
+		putAll(`{"n":2}`)
+
+		c.Net.SetFault(rpctest.Healthy, c.IDs[1])
+		if _, err := c.query(c.IDs[1], QueryRequest{Query: equalTo(3)}); !errors.Is(err, rpc.ErrOverloaded) {
+			t.Errorf("the query returns %v", err)
+		}
+
+		time.Sleep(time.Minute)
+		if _, err := c.query(c.IDs[1], QueryRequest{Query: equalTo(3)}); err != nil {
+			t.Errorf("the query returns %v after the writes have been finished", err)
+		}
+	})
 }
 
 func TestQueryBypassesASilentNode(t *testing.T) {

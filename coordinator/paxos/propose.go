@@ -316,6 +316,8 @@ func (p *proposer) accept(ctx context.Context, next *register.Proposal) error {
 	if err == nil {
 		p.won = ballot
 		p.s.proposals.saveTerm(p.ref, term{ballot, p.pl.Hash})
+	} else {
+		p.s.recordFailure(p.ref)
 	}
 	return err
 }

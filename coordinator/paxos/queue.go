@@ -345,6 +345,10 @@ type proposalTable struct {
 	terms map[object.Ref]term
 	// redirections holds the time until which a contended key goes to the first healthy owner.
 	redirections map[object.Ref]time.Time
+	// failed counts the failed Accept rounds of each indexed key since it was last read.
+	// isFinishing is true while [Service.finishFailed] is scheduled or running.
+	failed      map[object.Ref]int
+	isFinishing bool
 }
 
 // term records the ballot of a successful proposal by this node, and the placement hash at that
@@ -360,6 +364,7 @@ func newProposalTable() *proposalTable {
 		waits:        map[object.Ref]*waitList{},
 		terms:        map[object.Ref]term{},
 		redirections: map[object.Ref]time.Time{},
+		failed:       map[object.Ref]int{},
 	}
 }
 

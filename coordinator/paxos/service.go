@@ -4,8 +4,8 @@
 //
 // A request passes through these files: call.go chooses an owner, queue.go collects the changes
 // that wait there, propose.go proposes them, and poll.go runs one round. wait.go holds the changes
-// that have met the intent of a transaction.
-// docs/design/linearizable.md describes the whole protocol.
+// that have met the intent of a transaction, and unfinished.go the keys whose proposals have
+// failed. docs/design/linearizable.md describes the whole protocol.
 //
 // # Invariants
 //

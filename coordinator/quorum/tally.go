@@ -154,6 +154,11 @@ func (t *Tally) NeedsExtraVote() bool { return t.hasProvisional && t.quorum.Spar
 // HasVoted reports whether a voter has voted. It is false for any other node.
 func (t *Tally) HasVoted(id ring.NodeID) bool { return t.state(id) == acked }
 
+// HaveAllVoted reports whether every voter has voted.
+func (t *Tally) HaveAllVoted() bool {
+	return !slices.ContainsFunc(t.states, func(s replicaState) bool { return s != acked })
+}
+
 // IsAwaited reports whether id is a voter that has neither voted nor failed.
 func (t *Tally) IsAwaited(id ring.NodeID) bool { return t.state(id) != acked && t.state(id) != failed }
 
