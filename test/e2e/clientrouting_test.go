@@ -17,6 +17,7 @@ import (
 	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/internal/waittest"
+	"starling/ring"
 )
 
 // fakeNodes are servers that look like the members of a cluster. The value of every key is the name
@@ -148,6 +149,33 @@ func TestClientsSendAKeyToOneNode(t *testing.T) {
 
 		if min(keys["a1"], keys["a2"], keys["a3"]) < 8 {
 			t.Errorf("the keys are spread unevenly: %v", keys)
+		}
+	})
+}
+
+func TestClientsSendAKeyToItsFirstOwner(t *testing.T) {
+	t.Parallel()
+	forEachClient(t, func(t *testing.T, call func(options, call fields) string) {
+		for _, stored := range []string{"b", "b@2", ring.WithDelimiter("b", "/")} {
+			names := []string{"a1", "a2", "a3", "a4", "a5"}
+			nodes := startFakeNodes(t, names...)
+			if stored != "b" {
+				delimiter := map[bool]string{true: "/"}[stored != "b@2"]
+				nodes.ring.Buckets = map[string]admin.RingBucket{"b": {StoredName: stored, PartitionDelimiter: delimiter}}
+			}
+			options := fields{"endpoints": nodes.urls("a1"), "hedging": false, "ring": true}
+
+			// The hash treats the lengths up to 64 in different ways.
+			waittest.Eventually(t, "the keys of "+stored+" to go to their first owners", func() bool {
+				for length := range 80 {
+					key := strings.Repeat("x", length) + "é/item"
+					owner := names[nodes.ring.Owners[ring.Partition(stored, key, nodes.ring.Partitions)][0]]
+					if call(options, fields{"op": "get", "key": key}) != owner {
+						return false
+					}
+				}
+				return true
+			})
 		}
 	})
 }

@@ -109,7 +109,7 @@ func (r *bulkRun) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.awaitSettled(ctx)
+	return awaitSettled(ctx, r.Bench)
 }
 
 // writeLines writes an input file with new values for the first n keys of a fixed random sequence.
@@ -172,8 +172,8 @@ func (r *bulkRun) commandJob(args ...string) func(context.Context) error {
 	}
 }
 
-func (r *bulkRun) awaitSettled(ctx context.Context) error {
-	return r.commandJob("status", "--watch", "--until-settled", "--timeout", "1h")(ctx)
+func awaitSettled(ctx context.Context, b *harness.Bench) error {
+	return b.Command(ctx, "status", "--watch", "--until-settled", "--timeout", "1h").Run()
 }
 
 func (r *bulkRun) join(ctx context.Context) error {
@@ -181,7 +181,7 @@ func (r *bulkRun) join(ctx context.Context) error {
 		return err
 	}
 	r.Endpoints = append(r.Endpoints, r.Endpoint(4))
-	return r.awaitSettled(ctx)
+	return awaitSettled(ctx, r.Bench)
 }
 
 func (r *bulkRun) restart(ctx context.Context) error {
@@ -195,7 +195,7 @@ func (r *bulkRun) restart(ctx context.Context) error {
 	if err := errors.Join(r.Node(ctx, "kill", 3), r.Node(ctx, "start", 3)); err != nil {
 		return err
 	}
-	return r.awaitSettled(ctx)
+	return awaitSettled(ctx, r.Bench)
 }
 
 // measure runs a job and reports its cost. The CPU time is summed over the nodes and the commands,

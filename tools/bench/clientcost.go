@@ -53,8 +53,73 @@ func clientCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 				return fmt.Errorf("%s: %w", language, err)
 			}
 		}
-		return nil
+		return measureForwarding(ctx, b, r, *languages)
 	}
+}
+
+// measureForwarding grows the cluster to nine nodes, most of which would have to forward a given
+// put. It compares the nodes' CPU time for each library with that for the last one.
+func measureForwarding(ctx context.Context, b *harness.Bench, r *rounds, languages []string) error {
+	for n := len(b.Endpoints) + 1; n <= 9; n++ {
+		if _, err := b.Call(ctx, nil, "add"); err != nil {
+			return err
+		}
+		b.Endpoints = append(b.Endpoints, b.Endpoint(n))
+	}
+	if err := awaitSettled(ctx, b); err != nil {
+		return err
+	}
+
+	callers := make([]costCaller, len(languages))
+	for i, language := range languages {
+		var err error
+		if callers[i], err = startCostCaller(ctx, b, language); err != nil {
+			return err
+		}
+	}
+
+	const warmUpRounds = 3 // The libraries fetch the ring after their first second.
+	costs := make([]callCosts, len(languages))
+	for round := range warmUpRounds + r.count {
+		for i, caller := range callers {
+			if round == warmUpRounds {
+				costs[i] = callCosts{}
+			}
+			if err := costs[i].measure(ctx, b, caller, "put", 64, r.length); err != nil {
+				return fmt.Errorf("%s: %w", languages[i], err)
+			}
+		}
+	}
+
+	for i, language := range languages {
+		ratio := load.Median(costs[i].nodes) / load.Median(costs[len(costs)-1].nodes)
+		costs[i].report(b, language, 64, "put, 9 nodes", fmt.Sprintf("%.2f of the nodes' µs", ratio))
+	}
+	return nil
+}
+
+// callCosts holds the calls per second of each turn, and the CPU time in microseconds that the
+// client and the nodes took for a call.
+type callCosts struct{ rates, own, nodes []float64 }
+
+func (c *callCosts) measure(
+	ctx context.Context, b *harness.Bench, caller costCaller, call string, callers int, d time.Duration,
+) error {
+	var rate, cpu float64
+	s, err := b.Measure(ctx, harness.ReplicaLag, func() (err error) {
+		rate, cpu, err = caller(call, callers, d)
+		return err
+	})
+	if err == nil {
+		c.rates, c.own = append(c.rates, rate), append(c.own, cpu)
+		c.nodes = append(c.nodes, s.Increase("process_cpu_seconds_total")*1e6/(rate*d.Seconds()))
+	}
+	return err
+}
+
+func (c *callCosts) report(b *harness.Bench, language string, callers int, call, ratio string) {
+	b.Row("%s\t%d\t%s\t%.0f\t%.0f\t%.0f\t%s\t",
+		language, callers, call, load.Median(c.rates), load.Median(c.own), load.Median(c.nodes), ratio)
 }
 
 func measureClient(ctx context.Context, b *harness.Bench, r *rounds, language string) error {
@@ -73,33 +138,24 @@ func measureClient(ctx context.Context, b *harness.Bench, r *rounds, language st
 	}
 
 	for _, callers := range []int{64, 1} {
-		rates, own, nodes := map[string][]float64{}, map[string][]float64{}, map[string][]float64{}
-		for round := range r.count + 1 { // The first round writes the keys, and warms up the compilers.
+		costs := map[string]*callCosts{}
+		for round := range r.count + 1 {
 			for _, call := range calls {
-				var rate, cpu float64
-				s, err := b.Measure(ctx, harness.ReplicaLag, func() (err error) {
-					rate, cpu, err = caller(call, callers, r.length)
-					return err
-				})
-				if err != nil {
-					return err
+				if round <= 1 { // The first round writes the keys, and warms up the compilers.
+					costs[call] = &callCosts{}
 				}
-
-				if round > 0 {
-					perCall := s.Increase("process_cpu_seconds_total") * 1e6 / (rate * r.length.Seconds())
-					rates[call], own[call] = append(rates[call], rate), append(own[call], cpu)
-					nodes[call] = append(nodes[call], perCall)
+				if err := costs[call].measure(ctx, b, caller, call, callers, r.length); err != nil {
+					return err
 				}
 			}
 		}
 
 		for _, call := range calls {
-			rate, ratio := load.Median(rates[call]), ""
+			ratio := ""
 			if peer, ok := peers[call]; ok {
-				ratio = fmt.Sprintf("%.2f", rate/load.Median(rates[peer]))
+				ratio = fmt.Sprintf("%.2f", load.Median(costs[call].rates)/load.Median(costs[peer].rates))
 			}
-			b.Row("%s\t%d\t%s\t%.0f\t%.0f\t%.0f\t%s\t",
-				language, callers, call, rate, load.Median(own[call]), load.Median(nodes[call]), ratio)
+			costs[call].report(b, language, callers, call, ratio)
 		}
 	}
 

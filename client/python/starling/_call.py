@@ -154,7 +154,7 @@ class Call:
 
         await self._wait_for_turn(request)
         maintain(cluster)
-        self._order_endpoints(request.key)
+        self._order_endpoints(request)
         if shared or request.probe or request.wait or request.stream:
             # The first two are covered by another slot. The others hold a connection for as long as they like.
             attempt = await self._run(request, shared)
@@ -162,7 +162,7 @@ class Call:
             slot = Slot(cluster)
             try:
                 if not slot.try_acquire(self._endpoints[0]):
-                    await self._wait_for_slot(slot, request.key)
+                    await self._wait_for_slot(slot, request)
                 attempt = await self._run(request, None)
             finally:
                 slot.release()
@@ -196,9 +196,9 @@ class Call:
         ranks = [self._own_rank(endpoint) for endpoint in self._endpoints if endpoint not in self._tried]
         return not all(rank.is_unreachable or rank.is_foreign or rank.lacks_quorum for rank in ranks)
 
-    async def _wait_for_slot(self, slot: Slot, key: str) -> None:
+    async def _wait_for_slot(self, slot: Slot, request: Request) -> None:
         def pick() -> Endpoint | None:
-            self._order_endpoints(key)
+            self._order_endpoints(request)
             return None if self._is_closed() else self._endpoints[0]
 
         if await slot.acquire(pick, self._deadline, is_urgent=self._is_urgent) and self._has_time(0):
@@ -222,12 +222,13 @@ class Call:
             self.last = await self._race(request, shared)
         return self.last
 
-    def _order_endpoints(self, key: str) -> None:
+    def _order_endpoints(self, request: Request) -> None:
         """Put the best endpoint first. A call stays with its endpoint when the members change."""
         if self._known is not self._cluster.endpoints:
             self._known = self._cluster.endpoints
             kept = [endpoint for endpoint in self._endpoints[:1] if endpoint in self._known]
-            self._endpoints = kept + [endpoint for endpoint in self._cluster.order(key) if endpoint not in kept]
+            order = self._cluster.order(request.bucket, request.key)
+            self._endpoints = kept + [endpoint for endpoint in order if endpoint not in kept]
 
         if self._prefers_configured:
             self._endpoints.sort(key=lambda endpoint: endpoint.is_discovered)

@@ -15,6 +15,7 @@ from ._clock import time
 from ._endpoint import Endpoint
 from ._errors import AccessError, StarlingError, has_type
 from ._io import IO
+from ._ring import Ring
 from ._values import check_header
 
 # All times are in seconds.
@@ -57,17 +58,6 @@ class Rank(NamedTuple):
     is_overloaded: bool
     is_slow: bool
     recency: float  # Among slow endpoints, the endpoint that responded last comes first.
-
-
-def _weigher(key: str) -> Callable[[Endpoint], int]:
-    """Return the weights of rendezvous hashing (Thaler and Ravishankar, 1998). They are equal in all processes."""
-    hashed = zlib.crc32(key.encode(errors="surrogateescape")) if key else random.getrandbits(32)
-    return lambda endpoint: (hashed ^ endpoint.seed) * 0x9E3779B1 & 0xFFFFFFFF
-
-
-def choose(candidates: Sequence[Endpoint], key: str) -> Endpoint:
-    """Return the candidate that `Cluster.order` would put first."""
-    return min(candidates, key=_weigher(key))
 
 
 class Latency:
@@ -146,6 +136,7 @@ class Cluster:
     zone: str | None
     id: str | None = None
     members: Sequence[Endpoint] = ()
+    ring: Ring | None = None
     ring_etag: str = ""
     refresh_at: float | None = None
     has_warned_of_zone: bool = False
@@ -170,9 +161,24 @@ class Cluster:
             raise AccessError(f"the token function failed: {cause!r}") from cause
         return {"authorization": check_header("authorization", value)}
 
-    def order(self, key: str) -> list[Endpoint]:
-        """Return the endpoints in the order in which the calls for a key try them. No key means any order."""
-        weigh = _weigher(key)
+    def weigher(self, bucket: str, key: str) -> Callable[[Endpoint], int]:
+        """Return weights that are equal in all processes, and lowest for the owners of a key.
+
+        Rendezvous hashing (Thaler and Ravishankar, 1998) orders the other endpoints. No key means any order.
+        """
+        hashed = zlib.crc32(key.encode(errors="surrogateescape")) if key else random.getrandbits(32)
+        owners = ring.owners(bucket, key) if key and (ring := self.ring) else ()
+
+        def weigh(endpoint: Endpoint) -> int:
+            if endpoint.url in owners:
+                return owners.index(endpoint.url) - len(owners)
+            return (hashed ^ endpoint.seed) * 0x9E3779B1 & 0xFFFFFFFF
+
+        return weigh
+
+    def order(self, bucket: str, key: str) -> list[Endpoint]:
+        """Return the endpoints in the order in which the calls for a key try them."""
+        weigh = self.weigher(bucket, key)
         return sorted(self.endpoints, key=lambda endpoint: (self._tier(endpoint), weigh(endpoint)))
 
     def rank(self, endpoint: Endpoint, cluster_id: str | None = None) -> Rank:
@@ -201,14 +207,14 @@ class Cluster:
         """Prefer the members in the client's zone to other members, and those to balancers and former members."""
         return 2 if endpoint.zone is None else int(endpoint.zone != self.zone)
 
-    def set_members(self, zones: Mapping[str, str], etag: str) -> None:
+    def set_members(self, zones: Mapping[str, str], etag: str, ring: Ring | None = None) -> None:
         """Replace the members, which are given by their URLs. Known endpoints keep their history."""
         known = {endpoint.url: endpoint for endpoint in (*self.members, *self.configured)}
         self.members = [member for url in zones if (member := known.get(url) or self._discover(url))]
         for endpoint in (*self.configured, *self.members):
             endpoint.zone = zones.get(endpoint.url)
 
-        self.ring_etag = etag
+        self.ring, self.ring_etag = ring, etag
         self._update_endpoints()
 
     def _discover(self, url: str) -> Endpoint | None:

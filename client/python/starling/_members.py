@@ -18,6 +18,7 @@ from ._attempt import CLUSTER_HEADER, NO_QUORUM_HEADER, Attempt, Request
 from ._clock import time
 from ._cluster import Cluster
 from ._endpoint import PROBE_INTERVAL, Endpoint
+from ._ring import Ring
 
 log = logging.getLogger("starling")
 
@@ -130,13 +131,14 @@ async def _fetch_members(cluster: Cluster, source: Endpoint, authorization: dict
     in_use = {endpoint.url for endpoint in cluster.endpoints}
     scheme = "https://" if source.address.is_secure else "http://"
     try:
-        members = [m for m in json.loads(response.body)["members"] if m["state"] != "removed"]
+        document = json.loads(response.body)
+        members = [m for m in document["members"] if m["state"] != "removed"]
         valid = [m for m in members if re.fullmatch(r"([\w.-]+|\[[\w:.]+\]):\d+", m["http"])]
         usable = [m for m in valid if m["alive"] or is_cut_off or scheme + m["http"] in in_use]
 
         # The ETag does not cover liveness, so it would hide the return of an omitted member.
         etag = response.headers.get("etag", "") if len(usable) == len(valid) else ""
-        cluster.set_members({scheme + m["http"]: m["zone"] for m in usable}, etag)
+        cluster.set_members({scheme + m["http"]: m["zone"] for m in usable}, etag, Ring(document, scheme))
         _warn_of_unknown_zone(cluster, {m["zone"] for m in valid})
     except (ValueError, LookupError, TypeError):
         return False

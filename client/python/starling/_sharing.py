@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, NDJSON, NO_QUORUM_HEADER, Attempt, Request, Response
 from ._clock import Timer, call_later, time, wait_first
-from ._cluster import MAX_HEDGED_BYTES, Cluster, choose
+from ._cluster import MAX_HEDGED_BYTES, Cluster
 from ._endpoint import Endpoint
 from ._errors import ClosedError, StarlingError, UnavailableError, decoding
 from ._io import Pool
@@ -150,7 +150,7 @@ class Sharer:
                 share.wake()
                 continue
 
-            key = share.kind, choose(candidates, share.request.key)
+            key = share.kind, min(candidates, key=self.cluster.weigher(share.request.bucket, share.request.key))
             if key not in self._queues:
                 self._queues[key] = _Queue()
             self._queues[key].waiting.append(share)

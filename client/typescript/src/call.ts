@@ -251,11 +251,11 @@ export class Call {
   }
 
   /** Adopts the cluster's current endpoints. The call stays with its endpoint when the members change. */
-  #updateEndpoints({ key }: Request): void {
+  #updateEndpoints(request: Request): void {
     if (this.#known === this.#cluster.endpoints) return;
     const known = (this.#known = this.#cluster.endpoints);
     const kept = this.#endpoints.slice(0, 1).filter((endpoint) => known.includes(endpoint));
-    this.#endpoints = [...kept, ...this.#cluster.order(key).filter((endpoint) => endpoint !== kept[0])];
+    this.#endpoints = [...kept, ...this.#cluster.order(request).filter((endpoint) => endpoint !== kept[0])];
   }
 
   #sortEndpoints(): Endpoint[] {

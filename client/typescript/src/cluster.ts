@@ -5,6 +5,7 @@ import { Slots } from "./connections.js";
 import { Endpoint, hash } from "./endpoint.js";
 import type { StarlingError } from "./errors.js";
 import { Budget, Latency } from "./hedging.js";
+import type { Ring } from "./ring.js";
 import type { Transport } from "./transport.js";
 
 /** An attempt outlasts the server's timeout, so that the server can report the outcome. */
@@ -42,6 +43,12 @@ export interface Settings {
   closed: AbortSignal;
 }
 
+/** The key of a request, and the path of its bucket. */
+interface Target {
+  bucket?: string;
+  key?: string;
+}
+
 export interface Cluster extends Settings {}
 
 export class Cluster {
@@ -50,6 +57,7 @@ export class Cluster {
   /** The endpoints that calls may use. The array is replaced, and never modified. */
   endpoints: readonly Endpoint[];
   members: readonly Endpoint[] = [];
+  ring?: Ring;
   ringEtag?: string;
   refreshAt?: number;
   hasWarnedOfZone = false;
@@ -78,10 +86,20 @@ export class Cluster {
     this.attemptLimitMs = settings.attemptTimeoutMs + SLACK;
   }
 
-  /** Returns the endpoints in the order in which the calls for a key try them. No key means any order. */
-  order(key?: string): Endpoint[] {
+  /** Returns weights that are equal in all processes, and lowest for the owners of a key. No key means any order. */
+  weigher({ bucket, key }: Target): (endpoint: Endpoint) => number {
     const keyHash = key ? hash(key) : Math.random() * 2 ** 32;
-    return [...this.endpoints].sort((a, b) => this.#tier(a) - this.#tier(b) || a.weight(keyHash) - b.weight(keyHash));
+    const owners = (bucket && key && this.ring?.owners(bucket, key)) || [];
+    return (endpoint) => {
+      const i = owners.indexOf(endpoint.url);
+      return i < 0 ? endpoint.weight(keyHash) : i - owners.length;
+    };
+  }
+
+  /** Returns the endpoints in the order in which the calls for a key try them. */
+  order(target: Target = {}): Endpoint[] {
+    const weigh = this.weigher(target);
+    return [...this.endpoints].sort((a, b) => this.#tier(a) - this.#tier(b) || weigh(a) - weigh(b));
   }
 
   rank(endpoint: Endpoint): number {
@@ -100,11 +118,12 @@ export class Cluster {
   }
 
   /** Replaces the members, which are given as the zone of each URL. Known endpoints keep their history. */
-  setMembers(zones: ReadonlyMap<string, string>, etag?: string): void {
+  setMembers(zones: ReadonlyMap<string, string>, etag?: string, ring?: Ring): void {
     const known = new Map([...this.members, ...this.configured].map((endpoint) => [endpoint.url, endpoint]));
     this.members = [...zones.keys()].map((url) => known.get(url) ?? new Endpoint(url, true));
     for (const endpoint of [...this.configured, ...this.members]) endpoint.zone = zones.get(endpoint.url);
 
+    this.ring = ring;
     this.ringEtag = etag;
     this.#updateEndpoints();
   }

@@ -7,6 +7,7 @@ import { now } from "./clock.js";
 import type { Cluster } from "./cluster.js";
 import { fromUtf8, toUtf8 } from "./encoding.js";
 import type { Endpoint } from "./endpoint.js";
+import { Ring, type RingDocument } from "./ring.js";
 import type { Fields } from "./transport.js";
 
 const FIRST_REFRESH = 1000; // A short-lived client would gain nothing from the members.
@@ -14,10 +15,6 @@ const REFRESH_INTERVAL = 5000;
 const REFRESH_TRIES = 3;
 const MAX_CONFIRM_DELAY = 60_000;
 const MAX_CONFIRMING = 32; // One refresh tests at most this many addresses.
-
-interface RingDocument {
-  members: { http: string; zone: string; state: string; alive: boolean }[];
-}
 
 /** Starts the probes of avoided endpoints and the refresh of the members, if they are due. */
 export function maintain(cluster: Cluster, delay: number, authorization: string | undefined): void {
@@ -108,14 +105,16 @@ async function fetchMembers(cluster: Cluster, source: Endpoint, authorization: s
   const isCutOff = reply.headers.has(NO_QUORUM_HEADER);
   const inUse = new Set(cluster.endpoints.map(({ url }) => url));
   try {
-    const { members }: RingDocument = JSON.parse(fromUtf8(reply.body));
+    const document: RingDocument = JSON.parse(fromUtf8(reply.body));
+    const { members } = document;
     const valid = members.filter(({ http, state }) => state !== "removed" && /^([\w.-]+|\[[\w:.]+\]):\d+$/.test(http));
     const urlOf = (address: string) => new URL(`${new URL(source.url).protocol}//${address}`).origin;
     const usable = valid.filter(({ http, alive }) => alive || isCutOff || inUse.has(urlOf(http)));
 
     // The ETag does not cover liveness, so it would hide the return of an omitted member.
     const etag = usable.length === valid.length ? reply.headers.get("etag") : undefined;
-    cluster.setMembers(new Map(usable.map(({ http, zone }) => [urlOf(http), zone])), etag);
+    const urls = members.map((member) => (valid.includes(member) ? urlOf(member.http) : undefined));
+    cluster.setMembers(new Map(usable.map(({ http, zone }) => [urlOf(http), zone])), etag, new Ring(document, urls));
     warnOfUnknownZone(cluster, new Set(valid.map(({ zone }) => zone)));
     return true;
   } catch {

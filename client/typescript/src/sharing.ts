@@ -16,7 +16,7 @@ import {
 import { afterTurn, clearTimeout, now, setTimeout, type Timer } from "./clock.js";
 import { type Cluster, MAX_HEDGED_BYTES, MAX_HEDGED_KEYS } from "./cluster.js";
 import { encodeKey, toHeaderValue, toUtf8, tryFromUtf8 } from "./encoding.js";
-import { type Endpoint, hash } from "./endpoint.js";
+import type { Endpoint } from "./endpoint.js";
 import { decoding, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { maintain } from "./members.js";
 import type { Exchange, Fields, Head } from "./transport.js";
@@ -153,8 +153,8 @@ export class Sharer {
         continue;
       }
 
-      const keyHash = hash(share.request.key ?? "");
-      const endpoint = candidates.reduce((a, b) => (b.weight(keyHash) < a.weight(keyHash) ? b : a));
+      const weigh = cluster.weigher(share.request);
+      const endpoint = candidates.reduce((a, b) => (weigh(b) < weigh(a) ? b : a));
       const name = `${endpoint.url} ${share.kind}`;
       const queue = this.#queues.get(name) ?? { name, endpoint, waiting: [] };
       queue.waiting.push(share);
