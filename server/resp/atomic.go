@@ -9,6 +9,7 @@ import (
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/store/datatype"
+	"starling/store/datatype/redisvalue"
 	"starling/store/datatype/register"
 )
 
@@ -97,9 +98,9 @@ func (db *database) readSnapshot(keys [][]byte, req coordinator.Snapshot) (snaps
 		return nil, db.transactionError(err)
 	}
 
-	s := make(snapshot, len(keys))
+	s, documents := make(snapshot, len(keys)), new(redisvalue.Cache)
 	for i, key := range req.Keys {
-		s[key.Name] = drafts[i]
+		s[key.Name], drafts[i].Documents = drafts[i], documents
 	}
 	return s, nil
 }

@@ -13,7 +13,6 @@ import (
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/redisvalue"
-	"starling/store/datatype/register"
 )
 
 // database gives one command access to a Redis database. Its methods return errors that can be sent
@@ -151,7 +150,7 @@ func (db *database) peek(key []byte) (redisvalue.Value, error) {
 		return db.evaluation.read(key)
 	}
 	if db.snapshot != nil {
-		return readDraft(db.snapshot[string(key)]), nil
+		return db.snapshot[string(key)].Redis(), nil
 	}
 
 	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)
@@ -168,7 +167,7 @@ func (db *database) peek(key []byte) (redisvalue.Value, error) {
 	// The key is a linearizable register, and its owners have already agreed that it has not
 	// expired.
 	if res.Fence != 0 {
-		return redisvalue.Read(register.ToRedis(res.Object), 0), nil
+		return redisvalue.ReadPlain(res.Object.Siblings[0]), nil
 	}
 	return redisvalue.Read(res.Object, db.c.nowMS()), nil
 }

@@ -231,11 +231,7 @@ func (e *evaluation) read(key []byte) (redisvalue.Value, error) {
 	if time.Until(e.deadline) < 0 {
 		return redisvalue.Value{}, errSlowProgram
 	}
-	return readDraft(e.find(key).draft), nil
-}
-
-func readDraft(d *register.Draft) redisvalue.Value {
-	return redisvalue.Read(register.ToRedis(d.Value()), 0)
+	return e.find(key).draft.Redis(), nil
 }
 
 func (e *evaluation) write(key []byte, m datatype.Mutation) (result redisvalue.Result, _ error) {
@@ -254,7 +250,9 @@ func (e *evaluation) write(key []byte, m datatype.Mutation) (result redisvalue.R
 // keys describes the key of each draft, and is sorted.
 func (c *conn) evaluate(p *program, keys []*program, drafts []*register.Draft) programResult {
 	e := &evaluation{program: p, nowMS: drafts[0].NowMS, deadline: time.Now().Add(script.MaxTime)}
+	documents := new(redisvalue.Cache)
 	for i, k := range keys {
+		drafts[i].Documents = documents
 		if k.Watched != nil && !isUnchanged(*k.Watched, drafts[i].Mark) {
 			return programResult{IsStale: true}
 		}

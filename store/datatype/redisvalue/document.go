@@ -3,8 +3,9 @@ package redisvalue
 import (
 	"bytes"
 	"encoding/base64"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -30,34 +31,48 @@ func (v Value) Document() (contentType string, body []byte) {
 		return "application/octet-stream", v.Bytes
 	}
 
-	suffix, text := "", func(b []byte) string { return string(b) }
-	if slices.ContainsFunc(v.Fields, func(f Field) bool { return !utf8.ValidString(f.Name) || !utf8.Valid(f.Value) }) {
-		suffix, text = base64Suffix, base64.StdEncoding.EncodeToString
+	contentType, brackets, fields := setType, "[]", v.Fields
+	if v.Kind == Hash {
+		contentType, brackets = hashType, "{}"
+	}
+	if slices.ContainsFunc(fields, func(f Field) bool { return !utf8.ValidString(f.Name) || !utf8.Valid(f.Value) }) {
+		contentType, fields = contentType+base64Suffix, v.base64Fields()
 	}
 
-	if v.Kind == Set {
-		members := make([]string, len(v.Fields))
-		for i, f := range v.Fields {
-			members[i] = text([]byte(f.Name))
+	size := len(brackets)
+	for _, f := range fields {
+		size += len(f.Name) + len(f.Value) + len(`"":"",`)
+	}
+
+	body = append(make([]byte, 0, size), brackets[0])
+	for i, f := range fields {
+		if i > 0 {
+			body = append(body, ',')
 		}
-		return setType + suffix, marshal(members)
+		if body, _ = jsontext.AppendQuote(body, f.Name); v.Kind == Hash { // The strings are valid UTF-8.
+			body, _ = jsontext.AppendQuote(append(body, ':'), f.Value)
+		}
 	}
+	body = append(body, brackets[1])
 
-	fields := make(map[string]string, len(v.Fields))
-	for _, f := range v.Fields {
-		fields[text([]byte(f.Name))] = text(f.Value)
+	// An import compares documents with those of earlier exports, which escape U+2028 and U+2029.
+	if bytes.Contains(body, []byte("\u2028"[:2])) {
+		_ = (*jsontext.Value)(&body).Format(jsontext.EscapeForJS(true))
 	}
-
-	return hashType + suffix, marshal(fields)
+	return contentType, body
 }
 
-// marshal is like [json.Marshal] but omits HTML escaping, which would expand one byte to six.
-func marshal(v any) []byte {
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	_ = e.Encode(v) // Encoding strings cannot fail.
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
+// base64Fields returns the fields of v with their strings encoded, in the order of its document.
+func (v Value) base64Fields() []Field {
+	fields := make([]Field, len(v.Fields))
+	for i, f := range v.Fields {
+		fields[i].Name = base64.StdEncoding.EncodeToString([]byte(f.Name))
+		fields[i].Value = base64.StdEncoding.AppendEncode(nil, f.Value)
+	}
+	if v.Kind == Hash {
+		slices.SortFunc(fields, compareNames)
+	}
+	return fields
 }
 
 // Check returns an error if the content type denotes a set or hash and the body is not a valid
@@ -87,45 +102,80 @@ func IsDocument(contentType string) bool { return strings.HasPrefix(contentType,
 // a set.
 func MaxValueSize(contentType string, body []byte) (size int) {
 	_, fields, _ := parseDocument(contentType, body)
-	for _, value := range fields {
-		size = max(size, len(value))
+	for _, f := range fields {
+		size = max(size, len(f.Value))
 	}
 	return size
 }
 
-// parseDocument is the inverse of [Value.Document] for sets and hashes.
-func parseDocument(contentType string, body []byte) (kind Kind, fields map[string][]byte, ok bool) {
-	contentType, encoded := strings.CutSuffix(contentType, base64Suffix)
-	kind, opening := Set, json.Delim('[')
+// parseDocument is the inverse of [Value.Document] for sets and hashes. The values of the fields
+// may share their memory with body.
+func parseDocument(contentType string, body []byte) (kind Kind, fields []Field, ok bool) {
+	contentType, isBase64 := strings.CutSuffix(contentType, base64Suffix)
+	kind, opening := Set, jsontext.KindBeginArray
 	if contentType == hashType {
-		kind, opening = Hash, '{'
+		kind, opening = Hash, jsontext.KindBeginObject
 	} else if contentType != setType {
 		return None, nil, false
 	}
 
-	d := json.NewDecoder(bytes.NewReader(body))
-	first, _ := d.Token()
-	ok = first == opening && strictjson.Check(body) == nil
+	// Sorting finds repeated names at a fraction of the decoder's cost.
+	d := jsontext.NewDecoder(bytes.NewBuffer(body), jsontext.AllowDuplicateNames(true))
+	first, _ := d.ReadToken()
+	ok = first.Kind() == opening
+
 	next := func() []byte {
-		token, _ := d.Token() // The body has been validated.
-		text, isString := token.(string)
-		ok = ok && isString
-		if !encoded {
-			return []byte(text)
+		quoted, err := d.ReadValue()
+		if ok = ok && err == nil && quoted.Kind() == jsontext.KindString; !ok {
+			return nil
 		}
-		b, err := base64.StdEncoding.DecodeString(text)
-		ok = ok && err == nil
-		return b
+
+		end := int(d.InputOffset()) - 1
+		text := body[end+2-len(quoted) : end : end]
+		if bytes.IndexByte(text, '\\') >= 0 {
+			text, _ = jsontext.AppendUnquote(nil, quoted) // The decoder has validated it.
+		}
+		if isBase64 {
+			text, err = base64.StdEncoding.AppendDecode(nil, text)
+			ok = err == nil
+		}
+		return text
 	}
 
-	fields = map[string][]byte{}
-	for ok && d.More() && len(fields) < MaxFields {
-		name := string(next())
-		fields[name] = nil
+	count := 0
+	fields = make([]Field, 0, min(bytes.Count(body, []byte(","))+1, MaxFields))
+	for ; ok && d.PeekKind() == jsontext.KindString; count++ {
+		f := Field{Name: string(next())}
 		if kind == Hash {
-			fields[name] = next()
+			f.Value = next()
+		}
+
+		if fields = append(fields, f); len(fields) > 2*MaxFields {
+			fields = sortFields(fields)
+			ok = ok && len(fields) <= MaxFields
 		}
 	}
 
-	return kind, fields, ok && len(fields) > 0 && !d.More()
+	_, _ = d.ReadToken() // Anything but the closing bracket fails the next check.
+	if _, err := d.ReadToken(); !ok || err != io.EOF {
+		return kind, nil, false
+	}
+
+	fields = sortFields(fields)
+	isAmbiguous := kind == Hash && len(fields) < count && strictjson.Check(body) != nil
+	return kind, fields, len(fields) > 0 && len(fields) <= MaxFields && !isAmbiguous
+}
+
+func compareNames(a, b Field) int { return strings.Compare(a.Name, b.Name) }
+
+// sortFields sorts fields by name in place, and keeps only the last field of each name.
+func sortFields(fields []Field) []Field {
+	if !slices.IsSortedFunc(fields, compareNames) {
+		slices.SortStableFunc(fields, compareNames)
+	}
+
+	slices.Reverse(fields)
+	fields = slices.CompactFunc(fields, func(a, b Field) bool { return a.Name == b.Name })
+	slices.Reverse(fields)
+	return fields
 }

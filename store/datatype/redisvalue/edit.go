@@ -53,6 +53,8 @@ const (
 // a merge of concurrent additions can exceed it.
 const MaxFields = 1 << 16
 
+var errTooManyFields = fmt.Errorf("%w: a set or hash may have at most %d fields", object.ErrTooLarge, MaxFields)
+
 // Edit is a change whose effect depends on the key's current value.
 type Edit struct {
 	Verb Verb
@@ -155,7 +157,7 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 		l := c.openGeneration(e, o.Vector, at, nowMS)
 		fields := e.byName()
 		res.N = int64(len(fields) - c.remove(e.Kind, fields, nowMS))
-		l.add(fields, at)
+		l.add(sortFields(slices.Clone(e.Fields)), at)
 	case Remove:
 		res.N = int64(c.remove(e.Kind, e.byName(), nowMS))
 		if res.N == 0 {
@@ -164,7 +166,7 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	}
 
 	if len(old.Fields)+len(e.Fields) >= MaxFields && len(c.read(nowMS).Fields) > max(MaxFields, len(old.Fields)) {
-		return s, res, fmt.Errorf("%w: a set or hash may have at most %d fields", object.ErrTooLarge, MaxFields)
+		return s, res, errTooManyFields
 	}
 	return c.sibling(dot, nowMS), res, nil
 }
@@ -315,9 +317,10 @@ func (g *generation) expire(e *Edit, at timestamp) {
 	g.expirySet = g.expirySet.next(at.dot, at.ms)
 }
 
-func (g *generation) add(fields map[string][]byte, at timestamp) {
-	for name, value := range fields {
-		g.entries = append(g.entries, entry{name: name, written: at, value: value})
+func (g *generation) add(fields []Field, at timestamp) {
+	g.entries = slices.Grow(g.entries, len(fields))
+	for _, f := range fields {
+		g.entries = append(g.entries, entry{name: f.Name, written: at, value: f.Value})
 	}
 	g.recordWrite(at)
 }

@@ -249,11 +249,12 @@ func (v Value) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sib
 	if v.Kind == String {
 		return s
 	}
-	return withFields(s, v.Kind, (&Edit{Fields: v.Fields}).byName())
+	return withFields(s, v.Kind, v.Fields)
 }
 
-// withFields turns a timestamped sibling into a new set or hash with the given fields.
-func withFields(s object.Sibling, kind Kind, fields map[string][]byte) object.Sibling {
+// withFields turns a timestamped sibling into a new set or hash with the given fields, whose
+// names must differ.
+func withFields(s object.Sibling, kind Kind, fields []Field) object.Sibling {
 	at := timestamp{s.ModifiedMS, s.Dot}
 	l := generation{
 		created:         at,

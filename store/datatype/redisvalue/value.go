@@ -1,7 +1,6 @@
 package redisvalue
 
 import (
-	"cmp"
 	"iter"
 	"slices"
 	"strconv"
@@ -55,9 +54,7 @@ func (v Value) RequestedExpiryMS() int64 {
 
 // Field looks up a field of a hash or a member of a set.
 func (v Value) Field(name string) (value []byte, ok bool) {
-	i, ok := slices.BinarySearchFunc(v.Fields, name, func(f Field, name string) int {
-		return cmp.Compare(f.Name, name)
-	})
+	i, ok := slices.BinarySearchFunc(v.Fields, Field{Name: name}, compareNames)
 	if !ok {
 		return nil, false
 	}

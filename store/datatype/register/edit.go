@@ -17,7 +17,8 @@ type Edit redisvalue.Edit
 // Evaluate implements [Evaluator].
 func (e *Edit) Evaluate(_ object.Sibling, d Draft) (s object.Sibling, r Report, err error) {
 	edit := (*redisvalue.Edit)(e)
-	s, r.Edited, err = edit.Apply(ToRedis(d.Value()), d.ballot.Dot(), d.NowMS)
+	v, edited, err := edit.ApplyPlain(d.Redis(), d.NowMS)
+	r.Edited = edited
 	if errors.Is(err, redisvalue.ErrUnchanged) {
 		err = ErrUnchanged
 	}
@@ -25,15 +26,14 @@ func (e *Edit) Evaluate(_ object.Sibling, d Draft) (s object.Sibling, r Report, 
 		return s, r, err
 	}
 
-	v := redisvalue.Read(object.Object{Siblings: []object.Sibling{s}}, d.NowMS)
 	switch {
 	case v.Kind == redisvalue.None:
 		return object.Sibling{Tombstone: true}, r, nil
 	case e.Verb == redisvalue.Expire:
 		s = d.value
 	default:
-		s = object.Sibling{}
 		s.ContentType, s.Value = v.Document()
+		d.Documents.Remember(s, v)
 	}
 
 	s.ExpiresMS = v.ExpiresMS
@@ -70,11 +70,5 @@ func (*Edit) Recall(kept, _ []byte) (r Report, _ error) {
 	return r, nil
 }
 
-// ToRedis converts an [Outcome.Value] to the form that package redisvalue reads and edits.
-func ToRedis(value object.Object) object.Object {
-	if !value.Absent() {
-		s := value.Siblings[0]
-		value.Siblings = []object.Sibling{redisvalue.Replace(object.Object{}, s, s.ModifiedMS)}
-	}
-	return value
-}
+// Redis returns the current value as Redis commands see it. The result must not be modified.
+func (d *Draft) Redis() redisvalue.Value { return d.Documents.Read(d.value) }

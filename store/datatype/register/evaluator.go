@@ -45,9 +45,10 @@ type Draft struct {
 	MaxBytes int
 	// Mark describes the register before any change to the draft.
 	Mark Mark
+	// Documents may be nil. It makes a series of Redis commands cheaper.
+	Documents *redisvalue.Cache
 
 	value     object.Sibling
-	ballot    Ballot
 	isChanged bool
 }
 
@@ -64,7 +65,7 @@ func (o *Outcome) Mark() Mark { return Mark{o.LastWrite, o.Version != 0} }
 
 // NewDraft returns a draft of the value that a read has returned.
 func NewDraft(read *Outcome, nowMS int64, maxBytes int) *Draft {
-	d := &Draft{NowMS: nowMS, MaxBytes: maxBytes, Mark: read.Mark(), ballot: max(read.LastWrite+1, 2)}
+	d := &Draft{NowMS: nowMS, MaxBytes: maxBytes, Mark: read.Mark()}
 	if d.value.Tombstone = true; len(read.Value.Siblings) > 0 {
 		d.value = read.Value.Siblings[0]
 		d.value.Dot = version.Dot{}
@@ -83,13 +84,6 @@ func (d *Draft) Replace(s object.Sibling) {
 
 // Sibling returns the current value, or a tombstone if the key has none or it has expired.
 func (d *Draft) Sibling() object.Sibling { return d.value }
-
-// Value returns the current value, in the form of [Outcome.Value].
-func (d *Draft) Value() object.Object {
-	s := state{value: d.value}
-	s.writes.last.version = d.ballot - 1 // An edit needs a later version.
-	return s.visible()
-}
 
 // Apply applies c as if it were a write of its own, and ignores its condition. After an error, the
 // draft is unchanged.

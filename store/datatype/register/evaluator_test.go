@@ -14,7 +14,7 @@ func incrementTwice(op int, commit bool) *Call {
 		for range 2 {
 			_, _ = d.Apply(increment(op))
 		}
-		return []byte(text(d.Value())), commit
+		return d.Sibling().Value, commit
 	}}
 
 	return p

@@ -257,7 +257,7 @@ func TestFastClockFailsNoRetryOfOthers(t *testing.T) {
 func TestLateAttemptIsNotAppliedAfterItsRetry(t *testing.T) {
 	setIfAbsent := put(1, "", always)
 	setIfAbsent.Evaluator = &Program{Interpret: func(_ []byte, d *Draft) ([]byte, bool) {
-		isFree := d.Value().Absent()
+		isFree := d.Sibling().Tombstone
 		_, _ = d.Apply(put(0, "mine", always))
 		return fmt.Append(nil, isFree), isFree
 	}}

@@ -132,9 +132,7 @@ func (p *Proposal) evaluate(c *Call, r *Result, nowMS int64) draftWrite {
 		return draftWrite{effect: rejected}
 	}
 
-	// The first attempt on a new key has ballot 1, but the draft needs a non-zero version below it.
-	d := Draft{NowMS: nowMS, MaxBytes: c.MaxBytes, value: p.state.value, ballot: max(p.nextVersion(), 2)}
-	d.Mark = p.state.mark()
+	d := Draft{NowMS: nowMS, MaxBytes: c.MaxBytes, Mark: p.state.mark(), value: p.state.value}
 	value, report, err := c.evaluate(&d)
 	r.Report = report
 	if err == nil && c.CheckValue != nil {
