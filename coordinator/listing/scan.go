@@ -73,7 +73,7 @@ func (s Segment) Range(total int) (from, to int) {
 // page of a listing seeks in every partition, whereas a scan seeks in each partition about once.
 //
 // A scan lists a window of consecutive partitions at a time, which it sizes to fill most of a page.
-// A small bucket thus takes one round, and in a large bucket each window is a range read of one
+// A small bucket thus takes few rounds, and in a large bucket each window is a range read of one
 // partition. A scan has the same quorum as a listing, and keeps two invariants:
 //
 //  1. Keys are ordered by partition, and then by their bytes. This order never changes, so a key
@@ -104,7 +104,8 @@ func (s Scan) Next(ctx context.Context, req Request, at Position) (page Page, ne
 	next = at
 
 	for n := 0; next.Partition < to && n < maxWindows; n++ {
-		end := min(next.Partition+cmp.Or(next.Width, to), to)
+		// A window costs a seek in each partition, so a short page begins with a narrow one.
+		end := min(next.Partition+cmp.Or(next.Width, 2*req.Limit), to)
 		if next.After != "" {
 			end = next.Partition + 1
 		}
