@@ -212,6 +212,10 @@ func (s *objectScanner) readObject() ([]byte, error) {
 	isInString, isEscaped := false, false
 
 	for depth := 1; depth > 0; {
+		if isInString && !isEscaped {
+			s.readPlainText()
+		}
+
 		c, err := s.readByte()
 		switch {
 		case err == io.EOF, isInString && c == '\n':
@@ -235,4 +239,18 @@ func (s *objectScanner) readObject() ([]byte, error) {
 	}
 
 	return s.text, nil
+}
+
+// readPlainText adds to s.text the buffered part of a string up to its next special character.
+func (s *objectScanner) readPlainText() {
+	plain, _ := s.r.Peek(min(s.r.Buffered(), maxLineBytes-len(s.text)))
+	if end := bytes.IndexAny(plain, "\"\\\r\n"); end >= 0 {
+		plain = plain[:end]
+	}
+
+	if len(plain) > 0 {
+		s.text = append(s.text, plain...)
+		s.offset, s.previous = s.offset+int64(len(plain)), plain[len(plain)-1]
+		_, _ = s.r.Discard(len(plain)) // These bytes are buffered.
+	}
 }
