@@ -383,8 +383,7 @@ func TestConvertCarriesDamageAsALoss(t *testing.T) {
 			remove(disk.MirrorPrefix)(t, fs)
 		}, oldKeys},
 		{"damaged block", func(t *testing.T, fs vfs.FS) {
-			tables := filesWith(t, fs, ".sst")
-			damage(t, fs, tables[len(tables)-1], 1000)
+			damage(t, fs, filesWith(t, fs, ".sst")[0], 1000) // The data rows come first.
 		}, oldKeys / oldPartitions},
 		{"earlier loss", func(t *testing.T, fs vfs.FS) {
 			check(t, disk.WriteFile(fs, fs.PathJoin(testDir, "LOST-WRITES"), []byte("lost")))

@@ -219,6 +219,7 @@ func (e *engine) pebbleOptions() *pebble.Options {
 	// if that rewrites 40 times its size. The deleted expiry rows of one memtable are enough to
 	// rewrite the base level. The store decides this by itself instead; see reclaim.go.
 	o.Experimental.TombstoneDenseCompactionThreshold = -1
+	o.Experimental.SpanPolicyFunc = endOfTable
 	// The size of tables doubles with every further level. Each new table allocates several buffers
 	// as large as its largest value, so smaller tables would make large values more expensive.
 	copy(o.TargetFileSizes[:], []int64{8 << 20, 16 << 20, 16 << 20})
@@ -255,6 +256,18 @@ func (e *engine) pebbleOptions() *pebble.Options {
 	})
 	o.FS = e.files
 	return o
+}
+
+// endOfTable ends each sstable after the data rows, and again after the index rows. Writes to a
+// few partitions, as in a restore or a transfer, are then flushed into narrow tables. One table
+// would span the rows of all other partitions in between, and compacting it would rewrite them.
+func endOfTable(key []byte) (_ pebble.SpanPolicy, end []byte, _ error) {
+	for _, kind := range []byte{keys.KindData, keys.KindIndex} {
+		if key[0] <= kind {
+			return pebble.SpanPolicy{}, []byte{kind + 1}, nil
+		}
+	}
+	return pebble.SpanPolicy{}, nil, nil
 }
 
 // events returns the listener for Pebble's events. The callbacks may run under Pebble's locks, so

@@ -3,7 +3,6 @@ package store
 import (
 	"maps"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
@@ -54,7 +53,7 @@ func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 100)
+	damage(t, fs, newestTable(t, s, keys.KindData), 100)
 	_, err := s.Get(ref)
 	wantError(t, err, ErrCorrupt)
 

@@ -271,6 +271,21 @@ func filesWith(t testing.TB, fs vfs.FS, suffix string) []string {
 	return out
 }
 
+// newestTable returns the path of the newest table whose range includes the rows of a kind.
+func newestTable(t testing.TB, s *Store, kind byte) string {
+	t.Helper()
+	levels, err := s.engine.db.SSTables()
+	check(t, err)
+
+	var names []string
+	for _, table := range slices.Concat(levels...) {
+		if table.Smallest.UserKey[0] <= kind && kind <= table.Largest.UserKey[0] {
+			names = append(names, table.BackingSSTNum.String()+".sst")
+		}
+	}
+	return s.engine.dir.Path(slices.Max(names))
+}
+
 // damage flips bits of one byte of a file.
 func damage(t testing.TB, fs vfs.FS, name string, at int64) {
 	t.Helper()

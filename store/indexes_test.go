@@ -293,13 +293,14 @@ func TestRepairRebuildsIndexes(t *testing.T) {
 	for i := range 60 {
 		putDoc(t, s, i, fmt.Sprintf(`{"tags":"%x"}`, noise(uint64(i), 100)))
 	}
+	mustSucceed(t, s.flush())
+	tables := map[string]string{"rows": newestTable(t, s, keys.KindData), "entries": newestTable(t, s, keys.KindEntry)}
 	mustClose(t, s)
 
-	table := slices.Max(filesWith(t, whole, ".sst"))
-	for name, percent := range map[string]int64{"rows": 20, "entries": 80} {
+	for name, table := range tables {
 		t.Run(name, func(t *testing.T) {
 			fs := copyFS(whole)
-			damage(t, fs, table, size(t, fs, table)*percent/100)
+			damage(t, fs, table, size(t, fs, table)/2)
 			s := openFor(t, healOptions(fs))
 
 			_, scanErr := s.indexes.Scan(t.Context(), wholeIndex(), 100, 100)

@@ -400,7 +400,7 @@ func TestRepairKeepsTheTailOfADamagedJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	table := slices.Max(filesWith(t, fs, ".sst"))
+	table := newestTable(t, s, keys.KindJournal)
 	damage(t, fs, table, size(t, fs, table)/2)
 	end := Position{s.meta.Identity().Boot, s.journals.find("b").size()}
 	mustPut(t, s, testRef(0, "last"), nil, "v")

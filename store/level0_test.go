@@ -22,10 +22,11 @@ func shallowOptions(fs vfs.FS) Options {
 	return o
 }
 
-// addSublevel writes a key of partition 2 and flushes it to a table that overlaps all others.
+// addSublevel writes a key of partition 2 and flushes it to a table that overlaps the others.
 func addSublevel(t *testing.T, s *Store, i int) {
 	t.Helper()
 	mustMerge(t, s, testRef(2, key(i)), foreign(1, 1, "v"))
+	mustMerge(t, s, testRef(2, key(0)), foreign(1, uint64(i+2), "v"))
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
@@ -85,6 +86,7 @@ func testDamageWithFullLevel0(t *testing.T, isCompacted, restarts bool) {
 	for p := range uint32(2) {
 		mustMerge(t, s, testRef(p, "k"), original)
 	}
+	mustMerge(t, s, testRef(3, "k"), foreign(1, 1, "v")) // The table now overlaps partition 2.
 
 	err := s.flush()
 	if err == nil && isCompacted {

@@ -260,10 +260,10 @@ func TestPebbleRejectsADamagedBlockOnlyOnce(t *testing.T) {
 			s := mustOpen(t, small(fs))
 			mustPut(t, s, ref, nil, string(noise(1, 8<<10)))
 			mustSucceed(t, s.flush())
+			table := newestTable(t, s, keys.KindData)
 			mustClose(t, s)
 
 			const offset = 1000
-			table := slices.Max(filesWith(t, fs, ".sst"))
 			s = openFor(t, small(fs))
 			damage(t, fs, table, offset)
 

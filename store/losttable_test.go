@@ -12,6 +12,7 @@ import (
 
 	"starling/internal/waittest"
 	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -138,7 +139,7 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	missing := slices.Max(filesWith(t, o.FS, ".sst"))
+	missing := newestTable(t, s, keys.KindHint)
 	putHint("newer")
 	mustClose(t, s)
 	if err := o.FS.Remove(missing); err != nil {
@@ -155,15 +156,15 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 		}
 	}
 
-	var keys []string
+	var hinted []string
 	for hint, err := range s.hints.Scan(target, object.Ref{}) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		keys = append(keys, hint.Ref.Key)
+		hinted = append(hinted, hint.Ref.Key)
 	}
 
-	if counted := s.hints.forTarget(target).hints; !slices.Equal(keys, []string{"newer"}) || counted != 1 {
-		t.Errorf("the hints are %q and %d are counted, want only the newer hint", keys, counted)
+	if counted := s.hints.forTarget(target).hints; !slices.Equal(hinted, []string{"newer"}) || counted != 1 {
+		t.Errorf("the hints are %q and %d are counted, want only the newer hint", hinted, counted)
 	}
 }

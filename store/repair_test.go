@@ -124,8 +124,9 @@ func TestRepairOfAKeyThatOtherReplicasLack(t *testing.T) {
 				t.Fatal(err)
 			}
 
+			table := newestTable(t, s, keys.KindData)
 			mustClose(t, s)
-			damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 6<<10)
+			damage(t, fs, table, 6<<10)
 			s = openFor(t, healOptions(fs))
 			_, err := s.Get(testRef(1, key(1)))
 			wantError(t, err, ErrCorrupt)
@@ -150,14 +151,11 @@ func TestRepairRestoresSmallTable(t *testing.T) {
 	ref := testRef(1, "k")
 	mustMerge(t, s, ref, foreign(1, 1, "v"))
 	mustDelete(t, s, ref, 1)
-
-	// A large hint ends the first block, so that the leaves after it can be read.
-	mustMergeHint(t, s, hintName{testTarget(1), ref}, foreign(9, 1, string(noise(1, 2<<10))))
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
 
-	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
+	damage(t, fs, newestTable(t, s, keys.KindData), 0)
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
 	waittest.Eventually(t, "the damage to be examined", func() bool { return len(s.repairer.Damaged()) > 0 })
@@ -183,7 +181,7 @@ func TestIndexBuildResumesWhenARepairEnds(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
+		damage(t, fs, newestTable(t, s, keys.KindData), 0)
 		s.indexes.Configure(withIndexes(index.Config{Bucket: ref.Bucket, Fields: `["/a"]`}))
 
 		done := make(chan struct{})

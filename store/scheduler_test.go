@@ -10,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/internal/keys"
 )
 
 // fakeEngine has a given number of pending compactions.
@@ -110,20 +112,14 @@ func TestFailingCompactionBacksOff(t *testing.T) {
 		s := mustOpen(t, small(fs))
 		defer mustClose(t, s)
 
-		mustPut(t, s, testRef(1, "k"), nil, strings.Repeat("v", 1000))
-		if err := s.flush(); err != nil {
-			t.Fatal(err)
+		for _, partition := range []uint32{1, 3} { // The table overlaps those of partition 2.
+			mustPut(t, s, testRef(partition, "k"), nil, strings.Repeat("v", 1000))
 		}
+		mustSucceed(t, s.flush())
+		damage(t, fs, newestTable(t, s, keys.KindData), 10)
 
-		for _, table := range filesWith(t, fs, ".sst") {
-			damage(t, fs, table, 10)
-		}
-
-		for i := range compactionDepth(defaultMaxSublevels) + 4 { // Create tables that overlap the damaged table.
-			mustPut(t, s, testRef(2, key(i)), nil, "v")
-			if err := s.flush(); err != nil {
-				t.Fatal(err)
-			}
+		for i := range compactionDepth(defaultMaxSublevels) + 4 {
+			addSublevel(t, s, i)
 		}
 
 		before := s.counts.backgroundErrors.Load()

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 )
@@ -101,11 +102,10 @@ func TestRepairEndsSnapshots(t *testing.T) {
 	ref := testRef(1, "k")
 	mustMerge(t, s, ref, foreign(1, 1, "v"))
 	mustDelete(t, s, ref, 1)
-	mustMergeHint(t, s, hintName{testTarget(1), ref}, foreign(9, 1, string(noise(1, 2<<10))))
 	wantError(t, s.flush(), nil)
 	p := mustSnapshot(t, s)
 
-	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
+	damage(t, fs, newestTable(t, s, keys.KindData), 0)
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
 	waittest.Eventually(t, "the damage to be examined", func() bool { return len(s.repairer.Damaged()) > 0 })
