@@ -1,6 +1,13 @@
 package store
 
-import "starling/store/capacity"
+import (
+	"errors"
+	"io"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/capacity"
+)
 
 // Space returns the latest periodic measurement, without Tables and Memtables. It never blocks.
 func (s *Store) Space() capacity.Space {
@@ -41,4 +48,28 @@ func (s *Store) MeasureSpace() (capacity.Space, error) {
 func (s *Store) ReclaimSpace() {
 	s.garbage.isRequested.Store(true)
 	s.engine.space.SignalLow()
+}
+
+// A TempFile is a file without a name. Closing it, or the end of the process, frees its space.
+type TempFile interface {
+	io.ReaderAt
+	io.WriterAt
+	io.Closer
+}
+
+// CreateTemp creates a private file on the store's disk. The caller must leave room for the store.
+func (s *Store) CreateTemp() (TempFile, error) {
+	s.tempMu.Lock()
+	defer s.tempMu.Unlock()
+
+	// If a crash leaves the empty file behind, the next call replaces it.
+	path := s.engine.dir.Path("temporary")
+	f, err := s.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.opts.FS.Remove(path); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }

@@ -56,6 +56,8 @@ type Store struct {
 	onChange      atomic.Pointer[func(object.Ref)]                 // see OnChange
 	onStateChange atomic.Pointer[func(object.Ref, version.Vector)] // see OnStateChange
 
+	tempMu sync.Mutex // held while a temporary file has its name
+
 	cancel    context.CancelFunc // stops the background tasks
 	closeOnce sync.Once
 	closeErr  error

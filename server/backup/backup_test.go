@@ -27,6 +27,7 @@ import (
 	"starling/store/bucket"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
@@ -60,7 +61,7 @@ func newWorld(t *testing.T) *world {
 		Archive:        archive.Config{Targets: []string{t.TempDir()}},
 		BytesPerSecond: 1 << 30,
 		Pressure:       func() float64 { return 0 },
-		Replica:        replica.New(ring.NodeID{9}, nil),
+		Replica:        replica.New(ring.NodeID{9}, storetest.Open(t).Store),
 		Peers:          w.Net.Caller(ring.NodeID{9}),
 		Membership:     w,
 		Buckets:        w,

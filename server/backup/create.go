@@ -569,7 +569,8 @@ func (b *partitionBackup) fetch(
 		}
 
 		b.update(func(s *admin.BackupJob) { s.Keys += addedKeys })
-		if err := cmp.Or(b.flush(ctx, archive.PartBytes), b.limiter.waitBulk(ctx, r.cost, r.bulk)); err != nil {
+		cost := r.bytes + keyCost*r.copies
+		if err := cmp.Or(b.flush(ctx, archive.PartBytes), b.limiter.waitBulk(ctx, cost, r.bulk)); err != nil {
 			return err
 		}
 		refs = refs[len(r.objects):]

@@ -17,6 +17,8 @@ const (
 	minShare     = 0.05
 	// keyCost is the overhead charged for each key, in bytes.
 	keyCost = 256
+	// idleKeyCost is about the size of a key and its placement in a message.
+	idleKeyCost = 48
 	// indexCost is the multiplier for bytes of Merkle leaves and part indexes, which cost more CPU
 	// time because their rows are small.
 	indexCost = 4
@@ -53,6 +55,15 @@ func (l *rateLimiter) waitBulk(ctx context.Context, bytes, bulk int) error {
 	bytes -= int(float64(bulk) * (1 - cost))
 	err := l.limiter.Wait(ctx, bytes)
 	return cmp.Or(context.Cause(ctx), err)
+}
+
+// waitForKeys is like [rateLimiter.wait], for the traffic of a restore. Each copy
+// costs keyCost, or less if no clients are delayed.
+func (l *rateLimiter) waitForKeys(ctx context.Context, t traffic) error {
+	if l.pressure() == 0 {
+		return l.wait(ctx, t.bytes+t.copies*idleKeyCost)
+	}
+	return l.wait(ctx, t.bytes+t.copies*keyCost)
 }
 
 // pressure returns the highest pressure of this node and the members.

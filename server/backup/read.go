@@ -229,11 +229,14 @@ type readResult struct {
 	objects []object.Object
 	// unconfirmed marks the keys whose replicas store different objects, or have not synced them.
 	unconfirmed []bool
-	// cost is the amount to charge to the rate limiter. The caller must wait outside the step, or
-	// the placement hash could become stale. bulk is the part of cost that lies after the first
-	// bulkThreshold bytes of each object.
-	cost, bulk int
+	// The caller must wait for the rate limiter outside the step, or the placement hash could
+	// become stale. bulk counts the bytes after the first bulkThreshold bytes of each object.
+	traffic
+	bulk int
 }
+
+// traffic measures the objects that a job has read from members or written to them.
+type traffic struct{ bytes, copies int }
 
 // read reads refs from the members that locate selects, and merges the results. The keys may
 // belong to different partitions.
@@ -297,7 +300,7 @@ func (c *cluster) read(
 				// The merge cannot fail, because the vector in the request came from r.objects[i].
 				r.objects[i], _ = object.MergeOmitted(r.objects[i], o, r.objects[i].Vector)
 			}
-			r.cost += c.recordPage(page)
+			r.bytes, r.copies = r.bytes+c.recordPage(page), r.copies+len(page.Objects)
 		}
 	}
 
@@ -347,7 +350,7 @@ func (i *inventory) appendVersion(versions []ring.PartitionVersion, ref object.R
 	return append(versions, i.version(ref.Partition, placementHash))
 }
 
-// recordPage records the size and pressure of a page, and returns its cost for the rate limiter.
+// recordPage records the size and pressure of a page, and returns the size.
 func (c *cluster) recordPage(page readPage) int {
 	size := 0
 	for _, o := range page.Objects {
@@ -355,5 +358,5 @@ func (c *cluster) recordPage(page readPage) int {
 	}
 	c.readBytes.Add(int64(size))
 	c.limiter.reported.Observe(float64(page.Pressure) / fullPressure)
-	return size + keyCost*len(page.Objects)
+	return size
 }

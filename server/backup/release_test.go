@@ -26,8 +26,6 @@ import (
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
-	"starling/store/replica"
-	"starling/store/storetest"
 	"starling/store/version"
 )
 
@@ -65,7 +63,6 @@ func newUpgradedSite(w *world, release string) *upgradedSite {
 	s.must(nil, os.WriteFile(s.config.KeyFile, fmt.Appendf(nil, "%064d\nnone\n", 1), 0o600))
 
 	o := &s.runner.opts
-	o.Replica = replica.New(o.Replica.Self(), storetest.Open(w.t).Store) // SetBuckets needs a store.
 	w.newEpoch(ring.NodeID{})
 	o.Buckets, o.Users, o.Registers = s, s, emptyBuckets{}
 	o.Logger = slog.New(slog.NewTextHandler(&s.log, nil))

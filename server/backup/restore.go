@@ -33,8 +33,6 @@ type restoreRun struct {
 	overflows atomic.Int64
 	// lostKeysRestored counts the keys that were restored only because they may have been lost.
 	lostKeysRestored atomic.Int64
-	// window holds the keys that have been read but not restored. Receiving from it locks it.
-	window chan restoreWindow
 
 	failedMu sync.Mutex
 	// failed holds the destinations that the restore skips, by name.
@@ -59,7 +57,6 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 		destinations: map[string]*destination{},
 		used:         map[string]bool{},
 		failed:       map[string]*bucketError{},
-		window:       make(chan restoreWindow, 1),
 		restorer:     datatype.Restorer{NowMS: j.opts.Now().UnixMilli()},
 	}
 	_, _ = rand.Read(r.restorer.Salt[:]) // crypto/rand.Read never fails.

@@ -142,7 +142,8 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 	// outcome of all attempts.
 	outcomes := make([]outcome, len(keys))
 	for len(keys) > 0 {
-		var n, cost int
+		var n int
+		var cost traffic
 		err := r.step(ctx, func(v *inventory) (err error) {
 			n, cost, err = r.restoreBatch(ctx, v, keys[:min(len(keys), batchKeys)], outcomes)
 			return err
@@ -159,7 +160,7 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 		r.countInDoubt(keys[:n], outcomes)
 		r.noteLostKeys(keys[:n], outcomes)
 		r.noteOverflows(keys[:n], outcomes)
-		if err := r.limiter.wait(ctx, cost); err != nil {
+		if err := r.limiter.waitForKeys(ctx, cost); err != nil {
 			return err
 		}
 		keys, outcomes = keys[n:], outcomes[n:]
@@ -226,12 +227,12 @@ func (r *restoreRun) overflowError() error {
 // inventory v.
 func (r *restoreRun) restoreBatch(
 	ctx context.Context, v *inventory, keys []savedKey, outcomes []outcome,
-) (n, cost int, err error) {
+) (n int, cost traffic, err error) {
 	refs := make([]object.Ref, len(keys))
 	for i, k := range keys {
 		stored, err := r.storedName(k.dest)
 		if err != nil {
-			return 0, 0, err
+			return 0, cost, err
 		}
 		refs[i] = object.Ref{
 			Partition: uint32(ring.Partition(stored, k.key, r.partitions())),
@@ -242,7 +243,7 @@ func (r *restoreRun) restoreBatch(
 
 	present, err := r.read(ctx, v, refs, v.locate)
 	if err != nil {
-		return 0, 0, err
+		return 0, cost, err
 	}
 
 	writes := make([]object.Entry, 0, len(present.objects))
@@ -259,7 +260,7 @@ func (r *restoreRun) restoreBatch(
 
 		outcome, next, err := r.resolve(keys[i], stored)
 		if err != nil {
-			return 0, 0, bucketErrorf(keys[i].dest.Name,
+			return 0, cost, bucketErrorf(keys[i].dest.Name,
 				"cannot take the key %.200q: %w; restore under another name with --bucket NAME=NEW", keys[i].key, err)
 		}
 		outcomes[i] = max(outcomes[i], outcome)
@@ -273,7 +274,7 @@ func (r *restoreRun) restoreBatch(
 	}
 
 	if cost, err = r.write(ctx, v, writes); err != nil {
-		return 0, 0, err
+		return 0, cost, err
 	}
 
 	err = runConcurrently(ctx, len(registers), func(ctx context.Context, n int) error {
@@ -286,7 +287,7 @@ func (r *restoreRun) restoreBatch(
 		return nil
 	})
 
-	return len(present.objects), present.cost + cost, err
+	return len(present.objects), traffic{present.bytes + cost.bytes, present.copies + cost.copies}, err
 }
 
 // isBlank reports whether an object records no write. A read can leave a row in a linearizable
@@ -302,12 +303,12 @@ func (i *inventory) requireWriteQuorum(partition uint32) error {
 }
 
 // write sends each entry to all of its available replicas. It fails unless they form a quorum.
-func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.Entry) (cost int, err error) {
+func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.Entry) (cost traffic, err error) {
 	requests := map[ring.NodeID]writeRequest{}
 	for i, e := range entries {
 		replicas := v.view.Placement(int(e.Ref.Partition)).Writers()
 		if err := v.requireWriteQuorum(e.Ref.Partition); err != nil {
-			return 0, err
+			return cost, err
 		}
 
 		for _, id := range replicas {
@@ -316,7 +317,7 @@ func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.E
 					q.Entries = make([]object.Entry, 0, len(entries)-i)
 				}
 				requests[id] = writeRequest{v.appendVersion(q.Partitions, e.Ref), append(q.Entries, e)}
-				cost += keyCost + e.Object.Size()
+				cost.bytes, cost.copies = cost.bytes+e.Object.Size(), cost.copies+1
 			}
 		}
 	}

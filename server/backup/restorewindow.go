@@ -5,6 +5,7 @@ package backup
 // A part holds keys of one partition. Under another bucket name, those keys belong to all
 // partitions, and inserting them would touch every region of each memtable. A restore therefore
 // collects the keys of several parts in a window, and writes them in the order of their partitions.
+// restorespool.go extends that order to the whole restore.
 
 import (
 	"cmp"
@@ -32,9 +33,17 @@ func (s *Service) maxWindowWeight() int { return 2 * s.rangeBytes() }
 func objectWeight(key string, o object.Object) int { return keyCost + len(key) + o.Size() }
 
 // restoreParts restores the keys of parts, and counts each part in the job's progress.
-func (r *restoreRun) restoreParts(ctx context.Context, parts []archive.Part) (badFiles, error) {
-	r.window <- restoreWindow{}
-	bad, err := eachFile(ctx, partNames(parts), func(ctx context.Context, i int) error {
+func (r *restoreRun) restoreParts(ctx context.Context, parts []archive.Part) (bad badFiles, err error) {
+	o := &keyOrder{run: r}
+	if o.spool, err = r.newSpool(); err != nil {
+		return nil, err
+	}
+	if o.spool != nil {
+		defer func() { _ = o.spool.file.Close() }() // Its contents are of no further use.
+	}
+
+	turn := make(chan struct{}, 1) // It guards o.
+	bad, err = eachFile(ctx, partNames(parts), func(ctx context.Context, i int) error {
 		entries, err := r.readPart(ctx, parts[i])
 		switch {
 		case err != nil:
@@ -43,14 +52,20 @@ func (r *restoreRun) restoreParts(ctx context.Context, parts []archive.Part) (ba
 			r.update(func(s *admin.BackupJob) { s.Done++ })
 			return nil
 		}
-		return r.addToWindow(ctx, entries)
+
+		turn <- struct{}{}
+		defer func() { <-turn }()
+		return o.addPart(ctx, entries)
 	})
 
 	r.update(func(s *admin.BackupJob) { s.Done += len(bad) })
+	if err == nil && o.spool != nil {
+		err = o.spool.drain(ctx, o.addToWindow)
+	}
 	if err != nil {
 		return bad, err
 	}
-	return bad, r.restoreWindow(ctx, <-r.window)
+	return bad, r.restoreWindow(ctx, o.window)
 }
 
 // readPart returns the live objects of a part, or none if the restore needs none of them.
@@ -66,25 +81,57 @@ func (r *restoreRun) readPart(ctx context.Context, p archive.Part) ([]object.Ent
 	return entries, cmp.Or(err, r.limiter.wait(ctx, p.FileBytes))
 }
 
-// addToWindow adds the objects of a part to the window, and restores the window if it is full.
-func (r *restoreRun) addToWindow(ctx context.Context, entries []object.Entry) error {
-	w := <-r.window
-	defer func() { r.window <- w }()
+// A keyOrder holds the keys that have been read but not restored.
+type keyOrder struct {
+	run    *restoreRun
+	window restoreWindow
+	spool  *spool // may be nil
+	// spooled counts the parts that have been added to the spool.
+	spooled int
+}
 
-	w.parts++
+// addPart adds the objects of a part. It may restore these or earlier keys.
+func (o *keyOrder) addPart(ctx context.Context, entries []object.Entry) error {
+	if o.spool == nil {
+		return o.addToWindow(ctx, entries, 1)
+	}
+
+	if o.spooled++; o.spooled%spoolProgressShare == 0 {
+		o.run.update(func(s *admin.BackupJob) { s.Done++ })
+	} else {
+		o.spool.parts++
+	}
+
+	for _, e := range entries {
+		if d := o.run.destinations[e.Ref.Bucket]; d != nil && o.run.matchesPrefix(e.Ref.Key) {
+			if err := o.spool.add(d, e); err != nil {
+				return err
+			}
+		}
+	}
+	if o.spool.size < o.spool.limit {
+		return nil
+	}
+	return o.spool.drain(ctx, o.addToWindow)
+}
+
+// addToWindow adds objects that stand for a number of parts, and restores the window if it is full.
+func (o *keyOrder) addToWindow(ctx context.Context, entries []object.Entry, parts int) error {
+	w := &o.window
+	w.parts += parts
 	for _, e := range entries {
 		w.weight += objectWeight(e.Ref.Key, e.Object)
-		if b := r.destinations[e.Ref.Bucket]; b != nil {
+		if b := o.run.destinations[e.Ref.Bucket]; b != nil {
 			w.keys = append(w.keys, savedKey{dest: b, key: e.Ref.Key, object: e.Object})
 		}
 	}
-	if w.weight < r.maxWindowWeight() {
+	if w.weight < o.run.maxWindowWeight() {
 		return nil
 	}
 
-	full := w
-	w = restoreWindow{keys: make([]savedKey, 0, len(full.keys))}
-	return r.restoreWindow(ctx, full)
+	full := *w
+	*w = restoreWindow{keys: make([]savedKey, 0, len(full.keys))}
+	return o.run.restoreWindow(ctx, full)
 }
 
 // sharesPerSecond divides the job's rate limit into the largest weight of a share. A job with a low

@@ -117,7 +117,7 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 // Clients increment every counter while a restore is canceled, and two more then run at once and
 // lose a node.
 func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
-	const keys = 40
+	const keys = 160
 	dir := t.TempDir()
 	simulate(t, 3, backupSettings(dir, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB"), func(t *testing.T, c *cluster) {
 		ctx := t.Context()
@@ -139,7 +139,7 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 				if _, err := o.Add(ctx, "new", strconv.Itoa(i%keys), 1, nil); err != nil {
 					t.Error(err)
 				}
-				time.Sleep(50 * time.Millisecond)
+				time.Sleep(12 * time.Millisecond)
 			}
 		})
 
