@@ -161,7 +161,8 @@ func TestClientsSendAKeyToItsFirstOwner(t *testing.T) {
 			nodes := startFakeNodes(t, names...)
 			if stored != "b" {
 				delimiter := map[bool]string{true: "/"}[stored != "b@2"]
-				nodes.ring.Buckets = map[string]admin.RingBucket{"b": {StoredName: stored, PartitionDelimiter: delimiter}}
+				b := admin.RingBucket{StoredName: stored, PartitionDelimiter: delimiter}
+				nodes.ring.Buckets = map[string]admin.RingBucket{"b": b}
 			}
 			options := fields{"endpoints": nodes.urls("a1"), "hedging": false, "ring": true}
 

@@ -53,7 +53,8 @@ func TestDocumentMayBeUntidyButNotMalformed(t *testing.T) {
 		` [ "b" , "\u0061", "b" ] `:  `["a","b"]`,
 		repeated:                     `["a","b"]`,
 		"{\"b\":\"1\",\n\"a\":\"\"}": `{"a":"","b":"1"}`,
-		`[]`:                         "", `{}`: "", `["a"`: "", `["a",]`: "", `["a"}`: "", `["a",1]`: "", `["a",[]]`: "", `["a"][]`: "",
+
+		`[]`: "", `{}`: "", `["a"`: "", `["a",]`: "", `["a"}`: "", `["a",1]`: "", `["a",[]]`: "", `["a"][]`: "",
 		`{"a"}`: "", `{"a":1}`: "", `{"a":"1",}`: "", `{"a":"1","\u0061":"1"}`: "",
 	} {
 		s := object.Sibling{ContentType: map[bool]string{true: hashType, false: setType}[body[0] == '{']}
