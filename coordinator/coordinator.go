@@ -39,8 +39,6 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
-	// FirstEpoch is [paxos.Options.FirstEpoch]. If it is nil, every vote is synced.
-	FirstEpoch func() (epoch uint64, isAssured bool)
 	// Require returns nil once the cluster map requires the features, as the default always does.
 	Require func(state.Features) error
 	// NewInterpreter returns the interpreter for all evaluations of one [datatype.Program]. The
@@ -67,9 +65,6 @@ func (o Options) withDefaults() Options {
 	o.SettleAt = cmp.Or(o.SettleAt, datatype.SettleAt)
 	o.BatchReadBytes = cmp.Or(o.BatchReadBytes, MaxBatchReadBytes)
 
-	if o.FirstEpoch == nil {
-		o.FirstEpoch = func() (uint64, bool) { return 0, false }
-	}
 	if o.NextEpoch == nil {
 		o.NextEpoch = func(uint64) error {
 			return errors.New("coordinator: cannot raise the epoch: Options.NextEpoch is not set")

@@ -184,7 +184,6 @@ func (c *Coordinator) newRegisters() *paxos.Service {
 		Prepare:      c.prepareCall,
 		Unblock:      c.Transactions.Unblock,
 		NextEpoch:    c.opts.NextEpoch,
-		FirstEpoch:   c.opts.FirstEpoch,
 		HistoryLimit: c.opts.HistoryLimit,
 		Combined:     c.metrics.combined,
 	})

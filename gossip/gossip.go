@@ -52,7 +52,6 @@ type Gossip struct {
 	moved     chan struct{}             // capacity 1; signals that memberlist must announce another address
 	// startedElsewhere is true if this node's previous start had a different gossip address.
 	startedElsewhere bool
-	firstEpoch       uint64 // see [Gossip.FirstEpoch]
 
 	table     *peerTable
 	sync      *syncer
@@ -127,10 +126,6 @@ func (g *Gossip) DataDirVerified() bool {
 func (g *Gossip) StartSaved() bool {
 	return g.startSaved.Load() || isOnlyMember(g.Map(), g.self.ID)
 }
-
-// FirstEpoch returns an epoch above all that this node had seen before it started. The map reaches
-// that epoch no later than the start is recorded.
-func (g *Gossip) FirstEpoch() uint64 { return g.firstEpoch }
 
 // isStartPublished reports whether the current start is recorded in this node's Starts.
 func (g *Gossip) isStartPublished() bool {

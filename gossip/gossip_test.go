@@ -381,25 +381,6 @@ func TestNewRejectsInvalidOptions(t *testing.T) {
 	})
 }
 
-// A node may lose promises in a crash, so it needs an epoch in which it has never voted.
-func TestEveryRestartBeginsAnEpoch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := newNode(t, newNetwork(t), 1)
-		d.found()
-		for range 2 {
-			before := d.g.Map().Epoch()
-			if err := d.leave(); err != nil {
-				t.Fatal(err)
-			}
-
-			d.start()
-			if first, saved := d.g.FirstEpoch(), d.saved().Epoch(); first <= before || saved < first {
-				t.Errorf("after the epoch %d, the first epoch is %d, and the saved one is %d", before, first, saved)
-			}
-		}
-	})
-}
-
 func TestStartKeepsStateAndBits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newNode(t, newNetwork(t), 1)

@@ -75,9 +75,6 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 	g.current.Store(newSnapshot(o.Map))
 	previous, known := o.Map.Member(self.ID)
 	g.startedElsewhere = known && previous.Gossip != self.Gossip
-	if known && previous.Boot < self.Boot {
-		g.firstEpoch = o.Map.Epoch() + 1
-	}
 
 	if m, err = g.recordStart(o.Map, !known); err != nil {
 		return nil, err
@@ -114,10 +111,6 @@ func (g *Gossip) recordStart(m state.Map, verified bool) (state.Map, error) {
 		}
 		self, _ = m.Member(g.self.ID)
 		g.seq = uint32(self.Version)
-		if m.Epoch() < g.firstEpoch {
-			self.Epoch = g.firstEpoch
-			m = m.With(self)
-		}
 	}
 
 	if verified && !self.HasStart(g.token) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -142,15 +141,6 @@ func (e epoch) Bump(ctx context.Context) (uint64, error) {
 	}
 
 	return bumped, nil
-}
-
-// firstEpoch implements [coordinator.Options.FirstEpoch]. The previous release keeps the epoch when
-// it starts, but it cannot start once the map requires a feature.
-func (n *Node) firstEpoch() (epoch uint64, isAssured bool) {
-	if g := n.gossip.Load(); g != nil {
-		return g.FirstEpoch(), g.Map().Required != 0
-	}
-	return math.MaxUint64, false
 }
 
 // nextEpoch publishes an epoch greater than above and puts it into effect.

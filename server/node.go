@@ -371,7 +371,6 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 		Now:            n.clock.Now,
 		Clock:          n.clock,
 		NextEpoch:      n.nextEpoch,
-		FirstEpoch:     n.firstEpoch,
 		NewInterpreter: n.newInterpreter,
 		Require:        func(f state.Features) error { return n.gossip.Load().Require(f) },
 		MaxObjectBytes: n.cfg.MaxObjectBytes(),

@@ -590,7 +590,6 @@ func (s *Store) commitBatch(rows []*row) (rest []*row) {
 // result.
 func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 	w, next := r.result, r.result.Object
-	w.WasDurable = next.IsRegister() && s.engine.syncer.isSynced(r.stripe.last)
 	s.endCommit(r, seq, r.staged.change)
 	if r.isHint() {
 		s.hints.stored.Add(1)

@@ -11,8 +11,7 @@
 //
 //  1. Each round runs among the key's replicas under a single placement hash. Fallbacks, hints and
 //     read repair are not used.
-//  2. A vote counts only once it is durable. A promise is exempt if the node will never vote in the
-//     same epoch after a restart.
+//  2. A vote counts only once it is durable.
 package paxos
 
 import (
@@ -41,9 +40,6 @@ type Options struct {
 	Unblock func(ctx context.Context, ref object.Ref, holder register.Attempt) error
 	// NextEpoch raises the epoch of the cluster map above the given value.
 	NextEpoch func(above uint64) error
-	// FirstEpoch returns an epoch above all that this node had seen before it started. isAssured
-	// is true if its next start is sure to skip the current epoch as well.
-	FirstEpoch func() (epoch uint64, isAssured bool)
 	// HistoryLimit is [register.Proposal.HistoryLimit].
 	HistoryLimit int
 	// Combined counts the writes that share their proposal.
@@ -119,7 +115,7 @@ func (s *Service) handleVote(_ context.Context, req VoteRequest) (register.Reply
 }
 
 // CastVote applies req to the local replica and returns this node's vote. The vote must not be
-// counted until w's wait has ended. The node votes only if its bucket registry lists the bucket as
+// counted until w is durable. The node votes only if its bucket registry lists the bucket as
 // linearizable, because otherwise it would not notify the other replicas if it lost data.
 func (s *Service) CastVote(req VoteRequest) (reply register.Reply, w object.WriteResult, err error) {
 	if !s.Replica.Properties(req.Ref.Bucket).Mode.Type().NeedsConsensus() && !s.Replica.IsDropped(req.Ref.Bucket) {
@@ -130,17 +126,8 @@ func (s *Service) CastVote(req VoteRequest) (reply register.Reply, w object.Writ
 		return reply, w, fmt.Errorf("%w: this replica may have lost its votes on the key", store.ErrCorrupt)
 	}
 
-	first, mayLosePromises := s.opts.FirstEpoch()
-	if v := s.Replica.View(); v != nil && v.Epoch() < first {
-		return reply, w, fmt.Errorf("%w: this node has not reached a member since it started", rpc.ErrNotReady)
-	}
-
 	verified := s.Options.IsVerified(req.Ref.Partition) // This must be checked before the replica is read.
 	w, err = s.Replica.MergeVote(req.Ref, req.PlacementHash, req.Merge, req.IsCleanup)
-	if err == nil && mayLosePromises && !req.NeedsSync(w) {
-		w.Wait, w.OnDurable = func() error { return nil }, func(done func(error)) { done(nil) }
-	}
-
 	reply = req.Reply(w)
 	reply.Provisional = !verified
 	return reply, w, err

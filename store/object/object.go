@@ -168,9 +168,6 @@ type WriteResult struct {
 	Dot version.Dot
 	// Changed is true if the write modified the replica's object.
 	Changed bool
-	// WasDurable is true if the write has changed an object that was known to be on disk, or absent
-	// there.
-	WasDurable bool
 	// Wait blocks until the write has reached the store's configured durability. It is never nil
 	// and may be called at most once.
 	Wait func() error

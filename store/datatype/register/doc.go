@@ -36,10 +36,8 @@
 //
 // # Requirements
 //
-//   - A replica replies only once its accepted proposal is on disk. Until then, that proposal must
-//     not be merged elsewhere or used as a base.
-//   - A promise may be lost in a crash. A replica that has restarted must therefore never vote in
-//     an epoch in which it has voted before. That amounts to promising all ballots of the epoch.
+//   - A replica replies only once its state is on disk. Until then, that state must not be merged
+//     elsewhere or used as a base.
 //   - The proposer's own replica merges a request before any other replica receives it. A replica
 //     that has lost votes can therefore recover every ballot that is still in use from the others.
 //   - Quorums intersect, even across ring changes. Take any two successful rounds. Some replica

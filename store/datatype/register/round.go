@@ -58,12 +58,6 @@ type Request struct {
 	Have Ballot
 }
 
-// NeedsSync reports whether the reply to q must wait until its merge, whose result is w, is on
-// disk. A promise need not, provided that a replica that loses it never votes in that epoch again.
-func (q Request) NeedsSync(w object.WriteResult) bool {
-	return len(q.Merge.Siblings) > 0 || !w.WasDurable
-}
-
 // Reply is a replica's response to a [Request].
 type Reply struct {
 	Ballots
@@ -75,7 +69,8 @@ type Reply struct {
 	Object object.Object
 }
 
-// Reply builds a replica's response from the result of the merge. See [Request.NeedsSync].
+// Reply builds a replica's response from the result of the merge. It must not be sent until w is on
+// disk.
 func (q Request) Reply(w object.WriteResult) Reply {
 	r := Reply{Ballots: BallotsOf(w.Object.Vector), Changed: w.Changed}
 	if q.Fetch && r.Accepted > q.Have {
