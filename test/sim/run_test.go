@@ -298,7 +298,8 @@ func (r *run) runScenario(s scenario.Scenario) {
 	}
 
 	isHealed := r.awaitHealing() && r.awaitSettling()
-	finishReaders(isHealed)
+	// A feed cannot pass a key that is reported as lost; see [run.hasConverged].
+	finishReaders(isHealed && (s.Count(fault.Flip) == 0 || !r.hasLossFinding()))
 	if isHealed {
 		registers.Finish(r.t.Context())
 		finishBulkClients()
