@@ -142,7 +142,10 @@ func (s Scan) Next(ctx context.Context, req Request, at Position) (page Page, ne
 			next.Width = 1 // The rest of a partition says little about the next one.
 			break
 		}
-		if page.fill(req.Limit) > 1-targetFill {
+
+		fill := page.fill(req.Limit)
+		mayRestFit := fill < 1 && fill*float64(to-at.Partition) <= float64(end-at.Partition)
+		if fill > 1-targetFill && !mayRestFit {
 			break
 		}
 	}

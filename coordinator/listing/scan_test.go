@@ -195,6 +195,24 @@ func TestScanCost(t *testing.T) {
 	})
 }
 
+func TestScanOfAFewKeysTakesOnePage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 3)
+		const keys = 11
+		for i, stored := 0, 0; stored < keys; i++ { // Every sixth partition gets a key.
+			if key := fmt.Sprint(i); ring.Partition(c.stored, key, testPartitions) == 6*stored {
+				c.store(key, written(1, "v", false), 0, 1, 2)
+				stored++
+			}
+		}
+
+		page, _, err := c.scanPage(c.IDs[0], Scan{Prefixes: []string{""}}, Request{Limit: keys + 1}, Position{})
+		if err != nil || len(page.Entries) != keys || page.More {
+			t.Errorf("got %d keys and the error %v, want a last page of %d", len(page.Entries), err, keys)
+		}
+	})
+}
+
 // A caller's grants can narrow to one partition key between two pages.
 func TestScanStartsALaterPartitionAtItsFirstKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
