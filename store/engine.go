@@ -201,8 +201,8 @@ func (e *engine) pebbleOptions() *pebble.Options {
 		EventListener:               e.events(compactions),
 		MemTableSize:                uint64(e.opts.MemtableBytes),
 		MemTableStopWritesThreshold: 4,
-		L0CompactionThreshold:       2 * depth, // Pebble counts each sublevel twice
-		L0CompactionFileThreshold:   500,
+		L0CompactionThreshold:       2 * depth,     // Pebble counts each sublevel twice
+		L0CompactionFileThreshold:   128,           // sorted writes add files, but no depth
 		L0StopWritesThreshold:       math.MaxInt32, // see level0.go
 		LBaseMaxBytes:               baseLevelBytes(depth, e.opts.MemtableBytes),
 		// Pebble's default is 128 MiB. It allows the manifest to grow to about twice its live size

@@ -2,10 +2,13 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2"
 
 	"starling/internal/sleep"
 )
@@ -72,7 +75,8 @@ func (e *engine) awaitLevel0() error {
 	return nil
 }
 
-// watchLevel0 begins and ends write stalls as the depth of level 0 changes, until ctx is done.
+// watchLevel0 begins and ends write stalls as the depth of level 0 changes, and starts the
+// compactions that Pebble does not, until ctx is done.
 func (e *engine) watchLevel0(ctx context.Context) {
 	poll := time.NewTicker(compactionPollInterval)
 	defer poll.Stop()
@@ -83,6 +87,9 @@ func (e *engine) watchLevel0(ctx context.Context) {
 	for {
 		key := e.findKeyAtDepth(e.opts.MaxSublevels)
 		e.setLevel0Full(key != nil)
+		if key == nil {
+			key = e.findStaircase()
+		}
 
 		var tick <-chan time.Time
 		if key != nil {
@@ -105,8 +112,9 @@ func (e *engine) watchLevel0(ctx context.Context) {
 	}
 }
 
-// compactLevel0 compacts the sstables that span key. After a failed compaction, Pebble excludes the
-// inputs' key ranges from automatic compactions for up to five minutes, even if they are repaired.
+// compactLevel0 compacts the sstables that span key, and all in level 0 that are connected to them
+// by overlaps. After a failed compaction, Pebble excludes the inputs' key ranges from automatic
+// compactions for up to five minutes, even if they are repaired.
 func (e *engine) compactLevel0(ctx context.Context, key []byte) error {
 	defer e.exitOnPanic()
 	return e.db.Compact(ctx, key, append(bytes.Clone(key), 0), false)
@@ -131,6 +139,41 @@ func (e *engine) mayFlushEarly() bool {
 	return e.findKeyAtDepth(earlyFlushDepth(e.opts.MaxSublevels)) == nil
 }
 
+// findStaircase returns a key in the highest sublevel, if level 0 has too many sublevels although it
+// is shallow at every key. Sorted writes cause that, because each sstable overlaps only the previous
+// one. Pebble would leave them in level 0, where each sublevel slows every read.
+func (e *engine) findStaircase() (key []byte) {
+	depth := compactionDepth(e.opts.MaxSublevels)
+	if int(e.db.Metrics().Levels[0].Sublevels) <= depth || e.findKeyAtDepth(depth) != nil {
+		return nil
+	}
+
+	tables := e.level0Tables()
+	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return cmp.Compare(a.LargestSeqNum, b.LargestSeqNum) })
+
+	heights, highest := make([]int, len(tables)), 0
+	for i, t := range tables {
+		for j, older := range tables[:i] {
+			if bytes.Compare(t.Smallest.UserKey, older.Largest.UserKey) <= 0 &&
+				bytes.Compare(older.Smallest.UserKey, t.Largest.UserKey) <= 0 {
+				heights[i] = max(heights[i], heights[j]+1)
+			}
+		}
+		if heights[i] > highest {
+			key, highest = t.Smallest.UserKey, heights[i]
+		}
+	}
+	return key
+}
+
+func (e *engine) level0Tables() []pebble.SSTableInfo {
+	levels, err := e.db.SSTables()
+	if err != nil {
+		return nil // SSTables fails only if an option makes it read the files
+	}
+	return levels[0]
+}
+
 // findKeyAtDepth returns a key that at least limit sstables of level 0 span, or nil if there is no
 // such key. The number of sublevels is only an upper bound for that depth.
 func (e *engine) findKeyAtDepth(limit int) []byte {
@@ -138,13 +181,8 @@ func (e *engine) findKeyAtDepth(limit int) []byte {
 		return nil
 	}
 
-	levels, err := e.db.SSTables()
-	if err != nil {
-		return nil // SSTables fails only if an option makes it read the files
-	}
-
 	var starts, ends [][]byte
-	for _, t := range levels[0] {
+	for _, t := range e.level0Tables() {
 		end := t.Largest.UserKey
 		if !t.Largest.IsExclusiveSentinel() {
 			end = append(bytes.Clone(end), 0)

@@ -138,6 +138,27 @@ func testDamageWithFullLevel0(t *testing.T, isCompacted, restarts bool) {
 	}
 }
 
+// Each flush overlaps only the previous one, as in a restore or a transfer.
+func TestSortedWritesLeaveFewSublevels(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := mustOpen(t, small(vfs.NewMem()))
+		defer mustClose(t, s)
+
+		depth := compactionDepth(defaultMaxSublevels)
+		for p := range uint32(3 * depth) {
+			mustMerge(t, s, testRef(p, "a"), foreign(1, 1, "v"))
+			mustMerge(t, s, testRef(p+1, "z"), foreign(1, 1, "v"))
+			mustSucceed(t, s.flush())
+			time.Sleep(2 * compactionPollInterval)
+			synctest.Wait()
+
+			if got := int(s.engine.db.Metrics().Levels[0].Sublevels); got > depth {
+				t.Fatalf("level 0 has %d sublevels after %d flushes, want at most %d", got, p+1, depth)
+			}
+		}
+	})
+}
+
 func TestStalledWrite(t *testing.T) {
 	for name, c := range map[string]struct {
 		release func(*Store)
