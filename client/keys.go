@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// Page sizes for key listings. Without values, the client requests the server's maximum. With
-// values, it requests fewer keys to keep each attempt short.
+// Page sizes for key listings. Each page may seek in every partition, so the client requests the
+// server's maximum. The first page with values is smaller, because many callers need no more.
 const (
 	keysPageSize           = 1000
 	keysWithValuesPageSize = 100
@@ -148,8 +148,17 @@ func (c *Client) listKeys(
 	}
 
 	decoder := c.newKeyDecoder("list keys of "+bucket, &o)
-	for left := o.Limit; ; {
-		page, err := c.fetchKeysPage(ctx, bucket, &o, left)
+	size := keysPageSize
+	if o.hasValues() {
+		size = keysWithValuesPageSize
+	}
+
+	for left := o.Limit; ; size = keysPageSize {
+		if o.Limit > 0 {
+			size = min(size, left)
+		}
+
+		page, err := c.fetchKeysPage(ctx, bucket, &o, size)
 		if err != nil {
 			yield(Key{}, err)
 			return "", decoder.isPartial
@@ -164,17 +173,8 @@ func (c *Client) listKeys(
 	}
 }
 
-// fetchKeysPage fetches the next page and advances the cursor of o. If o.Limit is set, it
-// fetches at most left keys.
-func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOptions, left int) (*KeysDocument, error) {
-	limit := keysPageSize
-	if o.hasValues() {
-		limit = keysWithValuesPageSize
-	}
-	if o.Limit > 0 {
-		limit = min(limit, left)
-	}
-
+// fetchKeysPage fetches the next page of up to limit keys, and advances the cursor of o.
+func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOptions, limit int) (*KeysDocument, error) {
 	k, err := newKeysCall(bucket, o, limit)
 	if err != nil {
 		return nil, err

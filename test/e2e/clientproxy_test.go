@@ -39,7 +39,8 @@ import (
 //	strict        fails the test unless the request has sloppy=false
 //	minimal       fails the test unless the request prefers return=minimal
 //	partial       marks a sloppy read as partial, and rejects it without a value, or if it is strict
-//	limit-2       fails the test unless the request has limit=2
+//	limit-2, limit-100, limit-1000
+//	              fail the test unless the request has that limit
 //	has-age       fails the test unless the request has an Idempotency-Age above 0
 //	cut           ends a page in the middle of its body
 //	drop-headers  drops the headers whose names have an underscore or a dot, as nginx does
@@ -268,9 +269,9 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if age := r.Header.Get("Idempotency-Age"); age == "" || age == "0" {
 			p.t.Errorf("%s %s has the Idempotency-Age %q", r.Method, r.URL, age)
 		}
-	case "limit-2":
-		if optionOf(r, body, "limit") != "2" {
-			p.t.Errorf("%s %s does not have limit=2", r.Method, r.URL)
+	case "limit-2", "limit-100", "limit-1000":
+		if want := strings.TrimPrefix(fault, "limit-"); optionOf(r, body, "limit") != want {
+			p.t.Errorf("%s %s does not have limit=%s", r.Method, r.URL, want)
 		}
 	case "minimal":
 		if r.Header.Get("Prefer") != "return=minimal" {

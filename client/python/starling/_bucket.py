@@ -21,7 +21,7 @@ from ._errors import BatchError, ConditionFailedError, StarlingError, Unavailabl
 from ._feed import Event, follow
 from ._lease import AsyncLease
 from ._operations import OMITTED, Check, Edits, Get, Operation, Path, guard, patch_document, step
-from ._paging import MAX_PAGE_SIZE, VALUES_PAGE_SIZE, AsyncListing, Pager, QueryPager
+from ._paging import VALUES_PAGE_SIZE, AsyncListing, Pager, QueryPager
 from ._query import Condition, Count, Equal, IndexRange, IndexStatus, encode_object, encode_selection
 from ._routes import Routes, State, written
 from ._scalars import Bound
@@ -801,7 +801,7 @@ class AsyncBucket:
             **selection,
         }
         pager = self._new_pager("/keys", params, values=values)
-        pager.limit, pager.page_size = limit, VALUES_PAGE_SIZE if values else MAX_PAGE_SIZE
+        pager.limit, pager.first_page_size = limit, VALUES_PAGE_SIZE if values else None
         pager.request.small_range = bool(prefix) and isinstance(limit, int) and limit <= MAX_HEDGED_LISTING
 
         # A key cannot carry the mark of a partial result, so such a listing uses the node's cursors.

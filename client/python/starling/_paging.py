@@ -17,7 +17,7 @@ from ._values import CHOSEN_FIELDS_CONTEXT, ScanPage, Value, decode_key, value_f
 
 T = TypeVar("T")
 MAX_PAGE_SIZE = 1000
-VALUES_PAGE_SIZE = 100  # Fewer keys keep each attempt short if they come with their values.
+VALUES_PAGE_SIZE = 100  # Many callers need no more values than this.
 
 
 @dataclass
@@ -30,6 +30,7 @@ class Pager:
     cursor: str | None = None  # The position of the next page. After a page, None marks the end.
     limit: int | None = None  # The number of keys on all pages together.
     page_size: int = MAX_PAGE_SIZE
+    first_page_size: int | None = None  # The default is page_size.
     has_values: bool = False
     has_chosen_fields: bool = False
     partial: bool = False  # Some page so far was read from too few owners.
@@ -41,14 +42,14 @@ class Pager:
         if not isinstance(self.page_size, int) or not 1 <= self.page_size <= MAX_PAGE_SIZE:
             raise ValueError(f"page_size is {self.page_size!r}; must be a whole number from 1 to {MAX_PAGE_SIZE}")
 
-        left = self.limit or math.inf
+        left, size = self.limit or math.inf, self.first_page_size or self.page_size
         while left > 0:
             # A cursor points after a whole page, so no page may exceed the limit.
-            page = await self.fetch(self._decode_keys, int(min(left, self.page_size)))
+            page = await self.fetch(self._decode_keys, int(min(left, size)))
             yield page
             if page.cursor is None:
                 return
-            left -= len(page.keys)
+            left, size = left - len(page.keys), self.page_size
 
     async def fetch(self, decode: Callable[[Any], T], size: int | None = None) -> T:
         """Fetch the next page, and advance the cursor."""

@@ -51,7 +51,7 @@ import {
 const MAX_HEDGED_LISTING = 100;
 const MAX_SEGMENTS = 65536;
 const MAX_PAGE_SIZE = 1000;
-/** Fewer keys keep each attempt short if they come with their values. */
+/** Many callers need no more values than this. */
 const VALUES_PAGE_SIZE = 100;
 const INDEX_POLL_INTERVAL = 200;
 
@@ -667,7 +667,8 @@ export class Bucket {
       cursor,
       cursorsAreKeys: !allowPartial,
       limit,
-      pageSize: hasValues ? VALUES_PAGE_SIZE : MAX_PAGE_SIZE,
+      pageSize: MAX_PAGE_SIZE,
+      firstPageSize: hasValues ? VALUES_PAGE_SIZE : undefined,
       hasValues,
       hasChosenFields: !!fields,
     };

@@ -44,6 +44,8 @@ export interface Paging {
   /** The number of keys on all pages together. */
   limit?: number;
   pageSize: number;
+  /** The default is `pageSize`. */
+  firstPageSize?: number;
   hasValues?: boolean;
   hasChosenFields?: boolean;
   /** The result is one empty page, for which no request is needed. */
@@ -56,6 +58,7 @@ export type Send = (request: Request) => Promise<{ body: Uint8Array }>;
 /** Yields the responses up to the limit. Only the last page of all has no cursor. */
 export async function* fetchPages(send: Send, paging: Paging): AsyncGenerator<{ page: PageDocument; cursor?: string }> {
   const { limit, pageSize } = paging;
+  let size = paging.firstPageSize ?? pageSize;
   if (limit !== undefined && !(Number.isInteger(limit) && limit >= 1)) {
     throw new RangeError(`limit is ${limit}; must be a whole number of at least 1`);
   }
@@ -65,7 +68,7 @@ export async function* fetchPages(send: Send, paging: Paging): AsyncGenerator<{ 
     paging.cursorsAreKeys ? decodeKey(page.next, page.next_base64) : page.cursor;
   for (let left = limit ?? Infinity, previous = paging.cursor || undefined; left > 0;) {
     // A cursor points after a whole page, so no page may exceed the limit.
-    const request = paging.request(previous, Math.min(left, pageSize));
+    const request = paging.request(previous, Math.min(left, size));
     const { body } = await send({ ...request, isPage: true });
     const page: PageDocument = decoding(() => JSON.parse(fromUtf8(body)), request.write);
     const cursor = decoding(() => (page.complete ? undefined : cursorOf(page)), request.write);
@@ -76,6 +79,7 @@ export async function* fetchPages(send: Send, paging: Paging): AsyncGenerator<{ 
     yield { page, cursor };
     if (page.complete) return;
     previous = cursor;
+    size = pageSize;
     if (limit) left -= page.keys.length;
   }
 }

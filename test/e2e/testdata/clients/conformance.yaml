@@ -311,6 +311,8 @@
     - {op: values, prefix: p/, reverse: true, limit: 2, faults: [limit-2, forbid...], want: {values: [c, b]}}
     - {op: page, prefix: p/, limit: 2, faults: [limit-2, forbid...], want: {values: [a, b]}}
     - {op: page, prefix: p/, reverse: true, limit: 3, faults: [short-page, limit-2], want: {values: [c, b, a], next: ""}}
+    - {op: values, prefix: p/, faults: [limit-100], want: {values: [a, b, c]}}
+    - {op: values, prefix: p/, faults: [short-page, limit-1000], want: {values: [a, b, c]}}
     - {op: values, prefix: p/, reverse: true, faults: [short-page, lose, short-page, cut], want: {values: [c, b, a]}}
     - {op: values, prefix: p/, before: !!binary cC//, faults: [short-page, cut], want: {values: [a, b]}}
     - {op: keys, prefix: p/, reverse: true, faults: [empty-page...], want: {error: other}}
