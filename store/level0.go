@@ -144,7 +144,8 @@ func (e *engine) mayFlushEarly() bool {
 // one. Pebble would leave them in level 0, where each sublevel slows every read.
 func (e *engine) findStaircase() (key []byte) {
 	depth := compactionDepth(e.opts.MaxSublevels)
-	if int(e.db.Metrics().Levels[0].Sublevels) <= depth || e.findKeyAtDepth(depth) != nil {
+	m := e.db.Metrics()
+	if int(m.Levels[0].Sublevels) <= depth || e.findKeyAtDepth(depth) != nil || !e.mayRewriteLevel0(m) {
 		return nil
 	}
 
@@ -164,6 +165,17 @@ func (e *engine) findStaircase() (key []byte) {
 		}
 	}
 	return key
+}
+
+// mayRewriteLevel0 reports whether the disk has room for a copy of level 0 and the level below it.
+func (e *engine) mayRewriteLevel0(m *pebble.Metrics) bool {
+	var below int64
+	for _, level := range m.Levels[1:] {
+		below = cmp.Or(below, level.TablesSize)
+	}
+
+	u := e.space.Usage()
+	return u.Free < 0 || u.Free-u.Floor >= m.Levels[0].TablesSize+below
 }
 
 func (e *engine) level0Tables() []pebble.SSTableInfo {

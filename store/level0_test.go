@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -138,7 +139,18 @@ func testDamageWithFullLevel0(t *testing.T, isCompacted, restarts bool) {
 	}
 }
 
-// Each flush overlaps only the previous one, as in a restore or a transfer.
+// addStair flushes a table that overlaps only the previous one, as in a restore or a transfer. It
+// returns the number of sublevels after the store has had time to react.
+func addStair(t *testing.T, s *Store, partition uint32) int {
+	t.Helper()
+	mustMerge(t, s, testRef(partition, "a"), foreign(1, 1, "v"))
+	mustMerge(t, s, testRef(partition+1, "z"), foreign(1, 1, "v"))
+	mustSucceed(t, s.flush())
+	time.Sleep(2 * compactionPollInterval)
+	synctest.Wait()
+	return int(s.engine.db.Metrics().Levels[0].Sublevels)
+}
+
 func TestSortedWritesLeaveFewSublevels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := mustOpen(t, small(vfs.NewMem()))
@@ -146,16 +158,68 @@ func TestSortedWritesLeaveFewSublevels(t *testing.T) {
 
 		depth := compactionDepth(defaultMaxSublevels)
 		for p := range uint32(3 * depth) {
-			mustMerge(t, s, testRef(p, "a"), foreign(1, 1, "v"))
-			mustMerge(t, s, testRef(p+1, "z"), foreign(1, 1, "v"))
-			mustSucceed(t, s.flush())
-			time.Sleep(2 * compactionPollInterval)
-			synctest.Wait()
-
-			if got := int(s.engine.db.Metrics().Levels[0].Sublevels); got > depth {
+			if got := addStair(t, s, p); got > depth {
 				t.Fatalf("level 0 has %d sublevels after %d flushes, want at most %d", got, p+1, depth)
 			}
 		}
+	})
+}
+
+// A slowTablesFS reports a fixed amount of free space, and can delay the creation of tables.
+type slowTablesFS struct {
+	vfs.FS
+	free  uint64
+	delay *atomic.Int64
+}
+
+func (f slowTablesFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: f.free, TotalBytes: 1 << 40, UsedBytes: 1<<40 - f.free}, nil
+}
+
+func (f slowTablesFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if strings.HasSuffix(name, ".sst") {
+		time.Sleep(time.Duration(f.delay.Load()))
+	}
+	return f.FS.Create(name, category)
+}
+
+// A compaction that fills the disk would make the store reject writes each time that it is retried.
+func TestSublevelsStayIfTheirCompactionDoesNotFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const floor = 64 << 20
+		o := small(slowTablesFS{vfs.NewMem(), floor + 4<<10, new(atomic.Int64)})
+		o.FreeFloorBytes = floor
+		s := mustOpen(t, o)
+		defer mustClose(t, s)
+
+		for p := range compactionDepth(defaultMaxSublevels) + 2 {
+			if got := addStair(t, s, uint32(p)); got <= p {
+				t.Fatalf("level 0 has %d sublevels after %d flushes, want no compaction", got, p+1)
+			}
+		}
+	})
+}
+
+// The backoff ends during the final flush, after Close has canceled the waiting compaction.
+func TestCloseWhileAManualCompactionWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := slowTablesFS{vfs.NewMem(), 1 << 39, new(atomic.Int64)}
+		s := mustOpen(t, small(fs))
+
+		depth := compactionDepth(defaultMaxSublevels)
+		for p := range uint32(depth) {
+			addStair(t, s, p)
+		}
+		for range 10 {
+			s.engine.compactions.recordResult(pebble.CompactionInfo{Err: ErrDiskFull})
+		}
+		if got := addStair(t, s, uint32(depth)); got <= depth {
+			t.Fatalf("level 0 has %d sublevels, so no compaction is waiting", got)
+		}
+
+		mustMerge(t, s, testRef(100, "k"), foreign(1, 1, "v"))
+		fs.delay.Store(int64(maxCompactionPause))
+		mustClose(t, s)
 	})
 }
 

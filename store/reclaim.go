@@ -411,14 +411,20 @@ func (s *scheduler) Register(_ int, db pebble.DBForCompaction) {
 
 // Unregister implements pebble.CompactionScheduler.
 func (s *scheduler) Unregister() {
-	s.mu.Lock()
-	isRunning := s.db != nil && !s.closed
-	s.closed = true
-	s.mu.Unlock()
-
-	if isRunning {
-		close(s.stop)
+	if s.close(); s.db != nil {
 		<-s.done
+	}
+}
+
+// close denies all further compactions. Unlike Unregister, it does not wait for a grant that has
+// begun.
+func (s *scheduler) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if !s.closed {
+		s.closed = true
+		close(s.stop)
 	}
 }
 

@@ -290,7 +290,11 @@ func (s *Store) stop() error {
 		s.engine.writers.Go(s.garbage.saveAndLeave)
 	}
 
+	// Pebble panics if it is granted a manual compaction whose context has been canceled.
 	drained := s.engine.drain()
+	if s.engine.compactions.close(); drained {
+		s.engine.compactions.Unregister()
+	}
 	s.cancel()
 	s.engine.snapshots.suspend(ErrClosed)
 	s.engine.tasks.Wait()
