@@ -139,9 +139,9 @@ func (e *engine) mayFlushEarly() bool {
 	return e.findKeyAtDepth(earlyFlushDepth(e.opts.MaxSublevels)) == nil
 }
 
-// findStaircase returns a key in the highest sublevel, if level 0 has too many sublevels although it
-// is shallow at every key. Sorted writes cause that, because each sstable overlaps only the previous
-// one. Pebble would leave them in level 0, where each sublevel slows every read.
+// findStaircase returns a key in the highest sublevel, if level 0 has too many sublevels although
+// it is shallow at every key. Sorted writes cause that, because each sstable overlaps only the
+// previous one. Pebble would leave them in level 0, where each sublevel slows every read.
 func (e *engine) findStaircase() (key []byte) {
 	depth := compactionDepth(e.opts.MaxSublevels)
 	m := e.db.Metrics()
