@@ -290,8 +290,10 @@ func (s *Store) stop() error {
 		s.engine.writers.Go(s.garbage.saveAndLeave)
 	}
 
-	// Pebble panics if it is granted a manual compaction whose context has been canceled.
 	drained := s.engine.drain()
+
+	// Stop the scheduler first, because Pebble panics if it starts a manual compaction that has
+	// been canceled. Waiting for the scheduler could block on a full disk.
 	if s.engine.compactions.close(); drained {
 		s.engine.compactions.Unregister()
 	}
