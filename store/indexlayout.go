@@ -1,6 +1,12 @@
 package store
 
-import "starling/store/index"
+import (
+	"context"
+	"time"
+
+	"starling/internal/sleep"
+	"starling/store/index"
+)
 
 // All owners that a query asks must use the same [index.Layout]. When the cluster changes to the
 // other layout, a store builds each index again, and keeps the first one until all members are
@@ -18,6 +24,23 @@ func (x *Indexes) Serving(c index.Config) index.Config {
 		return c.Other()
 	}
 	return c
+}
+
+// awaitLegacy waits for the legacy layout c of an index that is ready in the current layout. It
+// returns nil if there is none after shortBuild. A member that has been downgraded can ask for that
+// layout before the news of its downgrade has arrived, and cannot try the other one.
+func (x *Indexes) awaitLegacy(ctx context.Context, c index.Config) *secondaryIndex {
+	if current := x.find(c.Other()); current != nil && current.isReady() {
+		ctx, cancel := context.WithTimeout(ctx, shortBuild)
+		defer cancel()
+
+		for range sleep.Ticks(ctx, 5*time.Millisecond) {
+			if x.find(c) != nil {
+				break
+			}
+		}
+	}
+	return x.find(c)
 }
 
 // Superseded returns the indexes that this store no longer needs for its own queries.
