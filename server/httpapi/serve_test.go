@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -19,6 +20,7 @@ import (
 	"starling/coordinator"
 	"starling/internal/waittest"
 	"starling/server/httpapi/gate"
+	"starling/store/object"
 )
 
 // panicKV panics when it is released.
@@ -339,5 +341,39 @@ func TestSlowBody(t *testing.T) {
 		if err := <-served; err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+// A read from a pipe returns the bytes of only one write.
+func TestMediumResponseIsWrittenAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, stop, served := bubble(t, Options{KV: &memoryKV{objects: map[string]object.Object{}, now: time.Now}})
+		conn, err := p.dial()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		exchange := func(method, body string) string {
+			go fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: node\r\nContent-Length: %d\r\n\r\n%s",
+				method, testKey, len(body), body)
+
+			b := make([]byte, 64<<10)
+			n, _ := conn.Read(b)
+			return string(b[:n])
+		}
+
+		value := strings.Repeat("0123456789", 2000)
+		if got := exchange("PUT", value); !strings.HasPrefix(got, "HTTP/1.1 2") {
+			t.Errorf("the put returned %q", got)
+		}
+		for range 2 {
+			if got := exchange("GET", ""); !strings.HasPrefix(got, "HTTP/1.1 200") || !strings.HasSuffix(got, value) {
+				t.Errorf("the first write has %d bytes, want a header and the %d of the value", len(got), len(value))
+			}
+		}
+
+		_ = conn.Close()
+		stop()
+		<-served
 	})
 }

@@ -205,7 +205,13 @@ func (e *Exchange) beginOutput(phase ioPhase) {
 // send writes b to the client.
 func (e *Exchange) send(b []byte) (int, error) {
 	e.beginOutput(phaseResponse)
-	return e.Client.Send(e.ResponseWriter.Write, b)
+	if !e.shouldGather(b) {
+		return e.Client.Send(e.ResponseWriter.Write, b)
+	}
+
+	e.Client.Overhead += int64(len(b))
+	defer func() { e.Client.Overhead -= int64(len(b)) }()
+	return e.Client.Send(e.writeGathered, b)
 }
 
 // SendDeferred sends the part of the response that was written while e.IsDeferring was set.
