@@ -410,7 +410,7 @@ func (n *Node) hasUnlistedKeys(ctx context.Context, r bucket.Record, isForTable 
 	}
 	defer func() { err = errors.Join(err, list.Close()) }()
 
-	isLive := func(e object.Entry) bool {
+	isLive := func(e object.ListedEntry) bool {
 		visible, certain := r.Properties.Mode.Type().Visible(e.Object, n.clock.Now().UnixMilli())
 		return visible || !certain
 	}

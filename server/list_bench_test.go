@@ -44,7 +44,7 @@ type countedList struct {
 	w *listWorld
 }
 
-func (l countedList) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
+func (l countedList) Read(partition uint32, span object.Span, limit int) ([]object.ListedEntry, error) {
 	rows, err := l.KeyList.Read(partition, span, limit)
 	l.w.calls.Add(1)
 	l.w.rows.Add(int64(len(rows)))

@@ -423,7 +423,7 @@ func (l *KeyList) KeepValues(maxBytes int) { l.keptBytes = maxBytes }
 // [object.Sibling.ClearContent]). A tombstone whose state can remove data from concurrent values
 // has [object.OmittedStateType]. Like [Store.Get], Read returns [ErrCorrupt] instead of treating a
 // key of [LostKeys.List] as absent.
-func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
+func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.ListedEntry, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, err
 	}
@@ -437,7 +437,7 @@ func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.
 		first, next = l.it.Last, l.it.Prev
 	}
 
-	entries := make([]object.Entry, 0, min(limit, 16))
+	entries := make([]object.ListedEntry, 0, min(limit, 16))
 	for ok := first(); ok; ok = len(entries) < limit && next() {
 		e, err := l.entry(partition, l.bucket)
 		if err != nil {
@@ -457,7 +457,7 @@ func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.
 
 // omitsLostKey reports whether a page that was read within the current bounds may pass over a lost
 // key. A full page says nothing about the keys beyond its last entry.
-func (l *KeyList) omitsLostKey(partition uint32, page []object.Entry, isFull, isReverse bool) bool {
+func (l *KeyList) omitsLostKey(partition uint32, page []object.ListedEntry, isFull, isReverse bool) bool {
 	lost := l.store.lost.all.Load()
 	if lost == nil {
 		return false
@@ -470,7 +470,7 @@ func (l *KeyList) omitsLostKey(partition uint32, page []object.Entry, isFull, is
 
 		key := keys.AppendData(nil, ref)
 		return bytes.Compare(l.lower, key) <= 0 && bytes.Compare(key, l.upper) < 0 &&
-			!slices.ContainsFunc(page, func(e object.Entry) bool { return e.Ref == ref })
+			!slices.ContainsFunc(page, func(e object.ListedEntry) bool { return e.Ref == ref })
 	})
 }
 
@@ -502,30 +502,24 @@ func (l *KeyList) setBounds(partition uint32, span object.Span) bool {
 }
 
 // entry decodes the row at the iterator's position.
-func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
+func (l *KeyList) entry(partition uint32, bucket string) (object.ListedEntry, error) {
 	value, err := l.it.ValueAndErr()
 	if err != nil {
-		return object.Entry{}, err
+		return object.ListedEntry{}, err
 	}
 
 	o, err := l.decode(value)
 	if err != nil {
-		return object.Entry{}, err
+		return object.ListedEntry{}, err
 	}
 
 	key := l.it.Key()
 	if len(key) <= keys.PartitionBytes+len(bucket)+1 {
-		return object.Entry{}, fmt.Errorf("%w: malformed data key %x", ErrCorrupt, key)
+		return object.ListedEntry{}, fmt.Errorf("%w: malformed data key %x", ErrCorrupt, key)
 	}
 
-	return object.Entry{
-		Ref: object.Ref{
-			Partition: partition,
-			Bucket:    bucket,
-			Key:       string(key[keys.PartitionBytes+len(bucket)+1:]),
-		},
-		Object: o,
-	}, nil
+	ref := object.Ref{Partition: partition, Bucket: bucket, Key: string(key[keys.PartitionBytes+len(bucket)+1:])}
+	return object.ListedEntry{Ref: ref, Object: o, OmittedBytes: len(value) - o.Size()}, nil
 }
 
 // decode returns an object that does not alias value. It omits the values unless they are kept.

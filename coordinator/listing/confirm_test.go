@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -116,6 +117,24 @@ func TestEqualOwnersConfirmARangeInOneRoundTrip(t *testing.T) {
 
 			if n := c.crossedRows.Load(); n > 0 {
 				t.Errorf("%d rows crossed zones", n)
+			}
+		})
+	}
+}
+
+// The owners that send a hash do not load the values, but must stop at the same key.
+func TestHashConfirmsAPageThatEndsAtItsByteLimit(t *testing.T) {
+	for _, size := range []int{maxKeptBytes / 2, 2 * maxKeptBytes} {
+		inZones(t, fmt.Sprint(size), func(t *testing.T, c *zoneCluster) {
+			for i := range 10 {
+				c.store(fmt.Sprint("ann/", i), written(2, strings.Repeat("v", size), false), 0, 1, 2)
+			}
+
+			c.listers[c.neighbor].bounds.bytes = 2 * size
+			page, err := c.list(c.neighbor, Request{Prefix: "ann/", Limit: 10, Values: true})
+			if err != nil || len(page.Entries) != 2 || c.crossedRows.Load() > 0 {
+				t.Errorf("got %d keys and the error %v, and %d rows crossed zones; want two keys from the same zone",
+					len(page.Entries), err, c.crossedRows.Load())
 			}
 		})
 	}

@@ -298,7 +298,7 @@ type Reader interface {
 	// order. It returns fewer only at the end of the partition. The siblings have no values,
 	// content types or metadata, except that a tombstone with a state has
 	// [object.OmittedStateType].
-	Read(partition uint32, span object.Span, limit int) ([]object.Entry, error)
+	Read(partition uint32, span object.Span, limit int) ([]object.ListedEntry, error)
 	// KeepValues makes Read return whole objects if they have at most maxBytes bytes.
 	KeepValues(maxBytes int)
 	Close() error

@@ -89,7 +89,7 @@ type countingReader struct {
 	at ring.NodeID
 }
 
-func (r *countingReader) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
+func (r *countingReader) Read(partition uint32, span object.Span, limit int) ([]object.ListedEntry, error) {
 	if hook := r.c.hook.Swap(nil); hook != nil {
 		(*hook)(r.at)
 		// A list is a snapshot. Take a new one, as if the hook had run just before the list was

@@ -46,7 +46,7 @@ type merger struct {
 // head holds the rows of a partition that have been read but not consumed. It has at least one.
 type head struct {
 	partition uint32
-	rows      []object.Entry
+	rows      []object.ListedEntry
 	rest      object.Span // the keys that have not been read
 	chunk     int         // rows to read next time
 	ended     bool        // the partition has nothing after rows
@@ -135,7 +135,7 @@ func (m *merger) begin(ctx context.Context, partitions []uint32) error {
 	limit := int(m.req.Limit)
 	chunk := max(1, min(limit, 1+2*limit/len(partitions), m.budget/(2*len(partitions)), maxChunk))
 	m.largestChunk = max(chunk, grownChunk, maxChunk/len(partitions))
-	if m.fetch != nil { // The rows that wait in the heads must not outgrow a page.
+	if m.fetch != nil && !m.req.HashOnly { // The rows that wait in the heads must not outgrow a page.
 		m.reader.KeepValues(min(maxKeptBytes, MaxBytes/(m.largestChunk*len(partitions))))
 	}
 
@@ -182,12 +182,17 @@ func (m *merger) refill(ctx context.Context, h *head, limit int) error {
 
 // addRow appends row to the reply, unless the request omits it, or its object has been purged since
 // it was read.
-func (m *merger) addRow(row object.Entry) error {
+func (m *merger) addRow(row object.ListedEntry) error {
 	isVisible, isDead := m.classify(row.Object)
 	isOmitted := isDead && m.req.OmitDead
 
 	lacksContent := slices.ContainsFunc(row.Object.Siblings, mayLackContent) && !isComplete(row.Object)
-	if m.fetch != nil && lacksContent && !isOmitted {
+	switch {
+	case m.fetch == nil || isOmitted:
+	case m.req.HashOnly && !row.Object.IsRegister():
+		// The hash does not cover the values, but the reply must end where one with values would.
+		m.bytes += row.OmittedBytes
+	case lacksContent:
 		o, err := m.fetch(row.Ref)
 		if err != nil {
 			return err
@@ -201,7 +206,7 @@ func (m *merger) addRow(row object.Entry) error {
 		return nil
 	}
 	if m.hasher != nil {
-		m.hasher.add(row, isDead, m.req.NowMS)
+		m.hasher.add(row.Entry, isDead, m.req.NowMS)
 	}
 
 	if isDead {
@@ -212,8 +217,8 @@ func (m *merger) addRow(row object.Entry) error {
 
 	if !isOmitted {
 		row.Ref = object.Ref{Key: row.Ref.Key}
-		m.reply.Rows = append(m.reply.Rows, row)
-		m.bytes += rowBytes(row)
+		m.reply.Rows = append(m.reply.Rows, row.Entry)
+		m.bytes += rowBytes(row.Entry)
 	}
 	return nil
 }

@@ -142,6 +142,13 @@ type Entry struct {
 	Object Object
 }
 
+// A ListedEntry is an entry that may lack the content of its siblings.
+type ListedEntry struct {
+	Entry
+	// OmittedBytes is the number of bytes by which the whole object is larger.
+	OmittedBytes int
+}
+
 // Hint is an object that a store holds on behalf of another node that was unavailable when it was
 // written.
 type Hint struct {
