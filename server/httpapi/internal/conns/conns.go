@@ -71,9 +71,7 @@ type servedConn struct {
 	headerBytes atomic.Int64
 	costlyElem  *list.Element
 
-	// gathered collects the writes during [servedConn.gather], and is nil otherwise. writing guards
-	// it, because TLS can also write while it reads.
-	writing  sync.Mutex
+	// gathered collects the writes during [servedConn.gather], and is nil otherwise.
 	gathered *[]byte
 
 	// tail is the HTTP/1 request whose response net/http is completing, or nil. streams counts the

@@ -17,9 +17,6 @@ var gatherBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Write implements [net.Conn].
 func (c *servedConn) Write(b []byte) (int, error) {
-	c.writing.Lock()
-	defer c.writing.Unlock()
-
 	if c.gathered == nil {
 		return c.Conn.Write(b)
 	}
@@ -30,29 +27,28 @@ func (c *servedConn) Write(b []byte) (int, error) {
 // gather calls write, and then sends everything that it has written to c at once. After a failure,
 // it closes c, because net/http has seen its own writes succeed.
 func (c *servedConn) gather(write func() error) error {
-	buffer := gatherBuffers.Get().(*[]byte)
-	defer gatherBuffers.Put(buffer)
-
-	c.writing.Lock()
-	*buffer, c.gathered = (*buffer)[:0], buffer
-	c.writing.Unlock()
+	c.gathered = gatherBuffers.Get().(*[]byte)
+	defer func() {
+		*c.gathered = (*c.gathered)[:0]
+		gatherBuffers.Put(c.gathered)
+		c.gathered = nil
+	}()
 
 	err := write()
-
-	c.writing.Lock()
-	defer c.writing.Unlock()
-
-	c.gathered = nil
-	if _, err := c.Conn.Write(*buffer); err != nil {
+	if err == nil {
+		_, err = c.Conn.Write(*c.gathered)
+	}
+	if err != nil {
 		_ = c.Close() // The first error is the cause.
-		return err
 	}
 	return err
 }
 
 // shouldGather reports whether a part of the body should be sent with [Exchange.writeGathered].
+// Closing a TLS connection would wait for a gathered write, which it cannot see.
 func (e *Exchange) shouldGather(b []byte) bool {
-	return len(b) > httpBufferBytes && len(b) <= maxGatheredBytes && e.conn != nil && !e.conn.multiplexed
+	isPlain := e.conn != nil && !e.conn.isEncrypted && !e.conn.multiplexed
+	return isPlain && len(b) > httpBufferBytes && len(b) <= maxGatheredBytes
 }
 
 // writeGathered sends b, and the part of the response that precedes it, in one system call.
