@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -583,32 +582,6 @@ func TestLegacyIndexServesUntilItIsRetired(t *testing.T) {
 
 	s.indexes.Retire(s.indexes.Superseded()[0])
 	checkEntries(t, s)
-}
-
-func TestScanWaitsForTheNewsOfADowngrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := openFor(t, small(vfs.NewMem()))
-		putDoc(t, s, 0, tagged(0))
-		mustBuild(t, s, byTag)
-
-		legacy := wholeIndex()
-		legacy.Index.IsLegacy = true
-		if _, err := s.indexes.Scan(t.Context(), legacy, 10, 10); !errors.Is(err, ErrIndexNotReady) {
-			t.Fatalf("without a downgrade, the scan returned %v", err)
-		}
-
-		var scan sync.WaitGroup
-		scan.Go(func() {
-			if res, err := s.indexes.Scan(t.Context(), legacy, 10, 10); err != nil || len(res.Positions) != 1 {
-				t.Errorf("the scan returned %q and %v, want one position", res.Positions, err)
-			}
-		})
-
-		synctest.Wait()
-		s.indexes.PreferLegacy(true)
-		mustBuild(t, s, byTag)
-		scan.Wait()
-	})
 }
 
 func TestPlannedIndexIsMeasuredBeforeItHasEntries(t *testing.T) {

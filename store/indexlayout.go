@@ -26,21 +26,22 @@ func (x *Indexes) Serving(c index.Config) index.Config {
 	return c
 }
 
-// awaitLegacy waits for the legacy layout c of an index that is ready in the current layout. It
-// returns nil if there is none after shortBuild. A member that has been downgraded can ask for that
-// layout before the news of its downgrade has arrived, and cannot try the other one.
-func (x *Indexes) awaitLegacy(ctx context.Context, c index.Config) *secondaryIndex {
-	if current := x.find(c.Other()); current != nil && current.isReady() {
-		ctx, cancel := context.WithTimeout(ctx, shortBuild)
-		defer cancel()
+// AwaitLegacy waits briefly for the legacy layout c of an index that is ready in the current
+// layout. A member that has been downgraded can ask for c before the news of its downgrade has
+// arrived, and cannot try the other layout.
+func (x *Indexes) AwaitLegacy(ctx context.Context, c index.Config) {
+	if current := x.find(c.Other()); current == nil || !current.isReady() || x.find(c) != nil {
+		return
+	}
 
-		for range sleep.Ticks(ctx, 5*time.Millisecond) {
-			if x.find(c) != nil {
-				break
-			}
+	ctx, cancel := context.WithTimeout(ctx, shortBuild)
+	defer cancel()
+
+	for range sleep.Ticks(ctx, 5*time.Millisecond) {
+		if x.find(c) != nil {
+			return
 		}
 	}
-	return x.find(c)
 }
 
 // Superseded returns the indexes that this store no longer needs for its own queries.

@@ -100,9 +100,6 @@ const shortBuild = 500 * time.Millisecond
 // findReady returns the index with the given configuration, if it is ready.
 func (x *Indexes) findReady(ctx context.Context, c index.Config) (*secondaryIndex, error) {
 	ix := x.find(c)
-	if ix == nil && c.IsLegacy {
-		ix = x.awaitLegacy(ctx, c)
-	}
 	if ix == nil {
 		return nil, fmt.Errorf("%w: this node has not received its definition", ErrIndexNotReady)
 	}

@@ -29,6 +29,8 @@ type indexScan struct {
 	// current layout.
 	IsCount bool
 	Counted *countedQuery
+	// IsFallback is true if the scan has already failed in the other layout.
+	IsFallback bool
 }
 
 // scanIndex serves an index scan of the given partitions.
@@ -41,6 +43,9 @@ func (l *Lister) scanIndex(ctx context.Context, req scanRequest, partitions []ui
 		Floor:      x.Floor,
 		Partitions: partitions,
 		NowMS:      req.NowMS,
+	}
+	if !x.IsCurrent && !x.IsFallback {
+		l.c.Replica.Indexes().AwaitLegacy(ctx, scan.Index)
 	}
 	if x.IsCount {
 		return l.countKeys(ctx, scan, x.Counted)
@@ -89,7 +94,7 @@ func (l *Lister) inServedLayout(req *QueryRequest, run func() error) error {
 
 	err := run()
 	if errors.Is(err, store.ErrIndexNotReady) || errors.Is(err, index.ErrTooManyEntries) {
-		if q.IsLegacy = !q.IsLegacy; run() == nil {
+		if q.IsLegacy, req.isFallback = !q.IsLegacy, true; run() == nil {
 			invariant.Rare("listing: a query uses the other layout")
 			return nil
 		}

@@ -84,6 +84,7 @@ func codeIndexScan(c *codec.Codec, q *indexScan) {
 	c.Flag(4, &q.IsCount)
 	c.Text(5, &q.Floor, maxPositionBytes)
 	codec.Pointer(c, 6, &q.Counted, codeQuery)
+	c.Flag(7, &q.IsFallback)
 
 	if c.Reading() {
 		q.Fields, q.IsCurrent = strings.CutPrefix(fields, currentLayout)

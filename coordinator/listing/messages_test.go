@@ -43,12 +43,16 @@ func messages() []rpctest.Message {
 	scan.Counted = &countedQuery{equalTo(true).Equal, condition.Values, document.Filter{condition}}
 
 	earlier = append(earlier, rpctest.Partial(rpctest.Of("list-reply-links", reply, listMethod.Reply))...)
+	earlier = append(earlier, rpctest.Partial(rpctest.Of("list-request-count", durableScan, listMethod.Request))...)
 	reply.Unfinished = []string{"rooks"}
+
+	fallback := scan
+	fallback.IsFallback, durableScan.Index = true, &fallback
 
 	return append(earlier,
 		rpctest.Of("index-status-request", "birds", indexStatusMethod.Request),
 		rpctest.Of("index-status-reply-paused", []store.IndexStatus{status}, indexStatusMethod.Reply),
-		rpctest.Of("list-request-count", durableScan, listMethod.Request),
+		rpctest.Of("list-request-fallback", durableScan, listMethod.Request),
 		rpctest.Of("list-reply-unfinished", reply, listMethod.Reply),
 	)
 }

@@ -59,6 +59,8 @@ type QueryRequest struct {
 	Limit, MaxBytes int
 	Consistency     coordinator.Consistency
 	AllowPartial    bool
+
+	isFallback bool // see [indexScan.IsFallback]
 }
 
 // scan returns the request for the owners, and the description of its round.
@@ -73,7 +75,7 @@ func (r *QueryRequest) scan(span object.Span, limit, maxRows int) (scanRequest, 
 		MaxBytes: MaxBytes,
 		Index:    &indexScan{Mode: config.Mode, Fields: config.Fields, IsCurrent: !config.IsLegacy},
 	}
-	scan.Index.Prefixes, scan.Index.Floor = r.Query.Prefixes(), floor
+	scan.Index.Prefixes, scan.Index.Floor, scan.Index.IsFallback = r.Query.Prefixes(), floor, r.isFallback
 	return scan, Request{
 		Bucket: r.Bucket, From: r.From, To: r.To, Consistency: r.Consistency, AllowPartial: r.AllowPartial,
 	}

@@ -616,6 +616,35 @@ func TestQueriesContinueWhileTheLayoutChanges(t *testing.T) {
 	})
 }
 
+func TestOnlyAFirstScanWaitsForTheNewsOfADowngrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.LWW, "/n")
+		l, req := c.listers[c.IDs[0]], c.complete(QueryRequest{Query: equalTo(1)})
+		scan := func(req QueryRequest) error {
+			request, _ := req.scan(object.Span{}, 1, 1)
+			_, err := l.scanIndex(t.Context(), request, []uint32{0})
+			return err
+		}
+
+		wantDelay(t, 0, func() {
+			fallback := req
+			_ = l.inServedLayout(&fallback, func() error { return cmp.Or(scan(fallback), index.ErrTooManyEntries) })
+		})
+
+		scanned := make(chan error, 1)
+		req.Query.IsLegacy = true
+		go func() { scanned <- scan(req) }()
+		synctest.Wait()
+
+		c.Stores[c.IDs[0]].Indexes().PreferLegacy(true)
+		c.declareIndex("/n")
+		c.build(c.IDs[0])
+		if err := <-scanned; err != nil {
+			t.Errorf("the scan of a downgraded member has failed: %v", err)
+		}
+	})
+}
+
 // After an increment, ElectroDB 3.9.3 indexes the delta instead of the sum.
 func TestIndexOfCountersAndSets(t *testing.T) {
 	for _, mode := range []datatype.Mode{datatype.Map, datatype.Linearizable} {
