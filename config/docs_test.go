@@ -76,7 +76,8 @@ func TestDocumentedVariablesExist(t *testing.T) {
 
 	seen := 0
 	for _, pattern := range []string{
-		"*.md", "docs/*.md", "docs/how-to/*.md", "docs/reference/*.md", "docs/design/*.md", "deploy/local/*", ".ci/run",
+		"*.md", "docs/*.md", "docs/start/*.md", "docs/build/*.md", "docs/operate/*.md", "docs/reference/*.md",
+		"docs/design/*.md", "deploy/local/*", ".ci/run",
 	} {
 		paths, err := filepath.Glob(filepath.Join("..", filepath.FromSlash(pattern)))
 		if err != nil {

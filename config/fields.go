@@ -260,7 +260,8 @@ var fields = []field{
 	bind("antientropy_interval", "10s", duration(10*time.Millisecond, day),
 		func(c *Config) *time.Duration { return &c.AntientropyInterval },
 		"Time within which every partition is compared with each of its other owners. "+
-			"Also the interval between attempts to purge deleted keys."),
+			"Also the interval between attempts to purge deleted keys, "+
+			"although complete purge passes are at least tombstones_min_age/60 apart."),
 	bind("antientropy_bytes_per_second", "32MiB", size(64*kib, 64*gib),
 		func(c *Config) *int64 { return &c.AntientropyBytesPerSecond },
 		"Rate limit for the objects that anti-entropy exchanges with other owners. "+

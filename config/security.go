@@ -105,7 +105,7 @@ func (c Config) CheckExposure() error {
   starling cert node %[3]s=%[4]s
   starling serve --certs-dir certs/%[3]s ...
 
-or, on a fully trusted network, start it with --insecure (insecure: true). See docs/how-to/security.md`,
+or, on a fully trusted network, start it with --insecure (insecure: true). See docs/operate/security.md`,
 				l.name, l.addr, c.Name, host)
 		}
 	}

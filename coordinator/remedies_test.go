@@ -19,8 +19,8 @@ import (
 	"starling/store/version"
 )
 
-// Each test in this file causes an anomaly from docs/guarantees.md, and shows that the remedy on
-// that page prevents it.
+// Each test in this file causes an anomaly from docs/reference/guarantees.md, and shows that the
+// remedy on that page prevents it.
 
 // runInBubble runs a subtest in virtual time.
 func runInBubble(t *testing.T, name string, test func(t *testing.T)) {

@@ -174,7 +174,7 @@ func staleDataDirError(self state.Member, reason string) error {
 			"The directory is an older copy, or another copy has been in use, and restarting will not help: "+
 			"use the current directory if it exists, or move this one aside and "+
 			"start the node with an empty data directory. "+
-			"See \"Copying or moving a data directory\" in docs/how-to/operations.md for how to take over the old "+
+			"See \"Copying or moving a data directory\" in docs/operate/disks.md for how to take over the old "+
 			"member's partitions and how to recover writes that exist only in this directory",
 		ErrStaleDataDir, self.Name, self.ID, reason)
 }

@@ -283,7 +283,7 @@ func TestDamageToTheOnlyCopy(t *testing.T) {
 
 // Two owners acknowledge a write. One is removed and the other damages its copy. The
 // third owner has missed the write, so its state of the key must not be taken as current.
-// Source: "Lost and damaged files" in docs/design/anomalies.md.
+// Source: "Lost and damaged files" in docs/reference/guarantees.md.
 func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
 	for _, mode := range []string{"linearizable", "siblings"} {
 		t.Run(mode, func(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// An operator can recover any user (docs/how-to/security.md), but a leftover request cannot.
+// An operator can recover any user (docs/operate/security.md), but a leftover request cannot.
 func TestRecoveryAfterTheUserWasRemoved(t *testing.T) {
 	now := time.Now()
 	started := now.Add(-time.Hour)

@@ -17,7 +17,7 @@ import (
 	"starling/internal/waittest"
 )
 
-// These tests follow docs/how-to/operations.md.
+// These tests follow docs/operate/membership.md.
 
 func (p *proc) recordOf(other *proc) state.Member {
 	r, _ := p.knownMap().Member(other.id)
@@ -240,7 +240,7 @@ func TestPlanCountsUnreachableMemberAsDown(t *testing.T) {
 	}
 }
 
-// The health findings say when no backup can be taken (docs/how-to/backup.md).
+// The health findings say when no backup can be taken (docs/operate/backup.md).
 func TestHealthSaysWhyNoBackupCanBeTaken(t *testing.T) {
 	t.Parallel()
 	for reason, setting := range map[string]string{

@@ -125,7 +125,7 @@ check.backup-bank: ## 20 backups of a bank, taken under faults and membership ch
 check.memory: ## nodes with a memory limit of 256 MiB survive an overload, a join and a backup; needs root
 check.soak: install-clients ## an hour of a shop on six secure nodes in three zones; needs Python and Node.js
 check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
-check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
+check.disaster: ## a lost cluster is recovered by the commands of the backup guide; needs Linux and SeaweedFS
 check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
 check.sites: ## three secure sites edit the same carts and counters while one is destroyed and replaced
 CHECK_SCENARIOS := mirror linearizable bank membership backup-faults backup-bank memory soak quiet-day disaster \
@@ -264,8 +264,8 @@ $(filter-out $(GO_BENCHMARKS),$(filter bench.%,$(NAMED))): build bin/bench
 
 record.tour: ## docs/tour.md and its pictures; needs Chromium
 	export CONSOLE_SHOTS=$(abspath docs/tour); $(E2ETEST) -tags record -run '^TestRecordTheTour$$' -v
-record.performance: build bin/bench ## the table and chart of docs/design/performance.md; needs Linux and redis-benchmark
-	bin/bench overview -page docs/design/performance.md $(BENCHFLAGS)
+record.performance: build bin/bench ## the table and chart of docs/reference/performance.md; needs Linux and redis-benchmark
+	bin/bench overview -page docs/reference/performance.md $(BENCHFLAGS)
 record.release: previous-release ## the data directories and backups of PREVIOUS, which make test opens
 	$(GOTEST) ./test/sim -tags record -run '^TestRecordRelease$$' -v \
 		-release "$$(git rev-parse --short=8 $(PREVIOUS))" -program '$(abspath bin/previous/starling)'

@@ -48,7 +48,7 @@ func TestPurgeWatermarkCoversChangesThatArriveWithTheBump(t *testing.T) {
 	}
 }
 
-// Source: "Dropping a bucket" in docs/how-to/buckets.md.
+// Source: "Dropping a bucket" in docs/build/buckets.md.
 func TestDeclaredBucketRefusesWritesForAWeekUnlessSlotsRunOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var full bucket.Registry

@@ -25,7 +25,7 @@ type Trace struct {
 	Omitted int `json:"omitted,omitempty"`
 }
 
-// Span is one step of a request. docs/how-to/tracing.md lists the names, outcomes and attributes.
+// Span is one step of a request. docs/operate/tracing.md lists the names, outcomes and attributes.
 type Span struct {
 	// ID and Parent are 16 hex digits. The first span has a parent only if the request had a
 	// traceparent.

@@ -1,5 +1,5 @@
 # Three nodes, Prometheus and Grafana, for trying Starling out. Nothing here needs credentials,
-# so all ports are published on loopback only. See docs/how-to/containers.md.
+# so all ports are published on loopback only. See docs/operate/containers.md.
 name: starling
 
 x-node: &node

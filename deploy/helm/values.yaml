@@ -1,4 +1,4 @@
-# docs/how-to/kubernetes.md explains how to install, upgrade and scale.
+# docs/operate/kubernetes.md explains how to install, upgrade and scale.
 
 image:
   # The repository to which you pushed the image that make release built.

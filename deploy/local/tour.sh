@@ -42,7 +42,7 @@ Try next:
   deploy/local/cluster.sh kill 3    # reads and writes continue
   bin/starling status
 
-Walkthrough:      docs/getting-started.md
+Walkthrough:      docs/start/getting-started.md
 Stop the cluster: deploy/local/cluster.sh down
 Delete its data:  deploy/local/cluster.sh wipe
 TEXT

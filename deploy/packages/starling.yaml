@@ -41,7 +41,7 @@ readiness: rollout
 # memory_limit, leave it unset: the node then chooses a size that fits.
 #cache_bytes: 256MiB
 
-# A daily backup; see docs/how-to/backup.md.
+# A daily backup; see docs/operate/backup.md.
 #backup_targets: [s3://my-backups/starling]
 #backup_every: 24h
 #backup_key_file: /etc/starling/backup.key

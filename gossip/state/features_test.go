@@ -87,7 +87,7 @@ func TestFeatureBitsAreStable(t *testing.T) {
 }
 
 func TestFeaturesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/how-to/upgrades.md")
+	page, err := os.ReadFile("../../docs/operate/upgrades.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestFeaturesAreDocumented(t *testing.T) {
 		permanent := map[bool]string{true: "yes", false: "no"}[f.IsPermanent()]
 		row := fmt.Sprintf(`\| %d \| .%v. \|.*\| %s \|`, bits.Len64(uint64(f)), f, permanent)
 		if !regexp.MustCompile(row).Match(page) {
-			t.Errorf("docs/how-to/upgrades.md lacks the row %s", row)
+			t.Errorf("docs/operate/upgrades.md lacks the row %s", row)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // A plan estimates each disk's use, and objects to a change that does not fit
-// (docs/how-to/operations.md).
+// (docs/operate/membership.md).
 func TestPlanOfDisks(t *testing.T) {
 	const mib = 1 << 20
 	const floor, reserve = 20 * mib, 528 * mib

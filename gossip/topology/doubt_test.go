@@ -11,7 +11,7 @@ import (
 	"starling/store/datatype"
 )
 
-// A plan mentions accept-loss exactly if the change will require it (docs/how-to/operations.md).
+// A plan mentions accept-loss exactly if the change will require it (docs/operate/membership.md).
 func TestPlanOfPartitionsInDoubt(t *testing.T) {
 	remove := func(members ...int) (c Change) {
 		for _, n := range members {

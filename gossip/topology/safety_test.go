@@ -113,7 +113,7 @@ func TestSafeToStop(t *testing.T) {
 }
 
 // A stop is judged by the replicas that remain ("Restarting nodes safely" in
-// docs/how-to/operations.md). Members n and n+3 share a zone, and therefore no partition.
+// docs/operate/membership.md). Members n and n+3 share a zone, and therefore no partition.
 func TestSafeToStopJudgesRemainingReplicas(t *testing.T) {
 	members := make([]state.Member, 6)
 	for i := range members {

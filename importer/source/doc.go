@@ -1,6 +1,6 @@
 // Package source reads the keys of other stores and converts them to Starling's data model. It
 // supports a running Riak cluster and dumps of Redis, etcd, Consul and DynamoDB.
-// docs/how-to/moving-in.md describes the conversions.
+// docs/operate/moving-in.md describes the conversions.
 //
 // # Guarantees
 //

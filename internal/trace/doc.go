@@ -1,6 +1,6 @@
 // Package trace records the path of a request from its coordinator to the replicas. A request is
 // traced in two cases. If it is sampled, its spans are exported over OTLP/HTTP. If a user requested
-// a trace, its spans are kept in memory. docs/how-to/tracing.md lists the spans.
+// a trace, its spans are kept in memory. docs/operate/tracing.md lists the spans.
 //
 // The OpenTelemetry SDK records, samples, batches and exports the spans. This package adds the kept
 // traces and the metrics, and represents an untraced request by a nil [Span].

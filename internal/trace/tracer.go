@@ -35,7 +35,7 @@ type Options struct {
 	// PeerName returns the name of a peer for use in spans. By default the node ID is used.
 	PeerName func(ring.NodeID) string
 	// UseEnvironment enables the OTEL_ environment variables that select an endpoint, a sampler and
-	// the limits of the export. docs/how-to/tracing.md lists them.
+	// the limits of the export. docs/operate/tracing.md lists them.
 	UseEnvironment bool
 	// Endpoint is the full URL that spans are posted to. If it is empty and the environment names
 	// no endpoint, spans are not exported.

@@ -577,7 +577,7 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 			t.Errorf("after most owners lost their log: %+v", b)
 		}
 
-		// Source: docs/how-to/backup.md. The bucket is not linearizable.
+		// Source: docs/operate/backup.md. The bucket is not linearizable.
 		local.SetView(local.View().WithLogLosses(map[int]ring.LogLoss{0: ring.QuorumIntact}).
 			WithPartitionsInDoubt([]int{0}))
 		if b := latest(); b.PartitionsInDoubt != 1 {

@@ -75,7 +75,7 @@ const (
 	deleted
 )
 
-// decide implements the decision table in docs/how-to/backup.md for values that are not merged.
+// decide implements the decision table in docs/operate/backup.md for values that are not merged.
 // known reports whether the cluster has any record of the key.
 func (r *restoreRun) decide(k savedKey, want, have datatype.View, known bool) outcome {
 	switch {

@@ -209,8 +209,8 @@ func (r runningServer) flipBit(text string) (changed int, err error) {
 	return changed, err
 }
 
-// TestRealServers checks that real servers behave as fakeS3 assumes. docs/how-to/backup.md lists
-// the versions with which it has passed.
+// TestRealServers checks that real servers behave as fakeS3 assumes. docs/operate/backup-s3.md
+// lists the versions with which it has passed.
 func TestRealServers(t *testing.T) {
 	for _, server := range realServers {
 		t.Run(server.program, func(t *testing.T) {

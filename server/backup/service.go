@@ -248,7 +248,7 @@ func (s *Service) start(ctx context.Context, r admin.BackupRequest, scheduled bo
 	}
 	if r.Users && s.opts.Users == nil {
 		return nil, invalid(
-			"users cannot be restored, because security is disabled on this node; see docs/how-to/security.md")
+			"users cannot be restored, because security is disabled on this node; see docs/operate/security.md")
 	}
 
 	r.Target = s.resolveTarget(r.Target)

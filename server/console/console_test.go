@@ -246,20 +246,23 @@ func TestUnknownType(t *testing.T) {
 	mustLoad(fstest.MapFS{"assets/x.wasm": {Data: []byte("x")}})
 }
 
-func TestRunbooksAndTheirLinksAreServed(t *testing.T) {
-	runbooks, err := fs.Glob(docs.Pages, "runbooks/*.md")
-	if err != nil || len(runbooks) == 0 {
-		t.Fatalf("found no runbooks: %v", err)
+// The console shows a link to a source file, or to anything else outside docs, as plain text.
+func TestPagesAndTheirLinksAreServed(t *testing.T) {
+	pages, err := fs.Glob(docs.Pages, "*/*.md")
+	if err != nil || !slices.Contains(pages, "runbooks/NodeDown.md") {
+		t.Fatalf("found the pages %q and the error %v", pages, err)
 	}
 
-	link := regexp.MustCompile(`\]\(([^):#]+)[#)]`)
-	for _, name := range runbooks {
+	link := regexp.MustCompile(`\]\(([^):#]+\.md)[#)]`)
+	for _, name := range append(pages, "README.md") {
 		text, err := io.ReadAll(get(t, Prefix+"docs/"+name).Body)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
-			get(t, path.Join(Prefix, "docs/runbooks", m[1]))
+			if target := path.Join(path.Dir(name), m[1]); !strings.HasPrefix(target, "..") {
+				get(t, Prefix+"docs/"+target)
+			}
 		}
 	}
 }

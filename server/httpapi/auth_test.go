@@ -488,7 +488,7 @@ func TestKeysAreNotMistakenForCredentials(t *testing.T) {
 	}
 }
 
-// A node on loopback rejects unknown host names on every route (docs/how-to/security.md).
+// A node on loopback rejects unknown host names on every route (docs/operate/security.md).
 func TestUnknownHostNamesAreRejected(t *testing.T) {
 	f := serve(t, func(o *Options) { o.HostNames = []string{"localhost", "db.example"} })
 	send := func(line, host string) *answer {

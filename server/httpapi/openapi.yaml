@@ -99,7 +99,7 @@ tags:
   - name: links
     description: Replication of buckets between two to five clusters; docs/design/links.md explains it.
   - name: backups
-    description: Backups and restores; docs/how-to/backup.md explains them.
+    description: Backups and restores; docs/operate/backup.md explains them.
   - name: operations
     description: Probes, metrics and this document.
 
@@ -1186,7 +1186,7 @@ paths:
         disconnects a client that has not accepted data for 30 seconds.
 
         The caller needs `list` and `read` on the whole prefix for as long as the stream lasts.
-        docs/how-to/changes.md has examples.
+        docs/build/changes.md has examples.
       responses:
         '200': {$ref: '#/components/responses/Changes'}
         '400': {$ref: '#/components/responses/BadRequest'}

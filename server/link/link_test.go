@@ -360,7 +360,7 @@ func TestRenewalWinsOverAcceptingTheRevokedInvitation(t *testing.T) {
 	}
 }
 
-// An invitation can be accepted for 24 hours (docs/how-to/links.md).
+// An invitation can be accepted for 24 hours (docs/operate/links.md).
 func TestInvitationExpires(t *testing.T) {
 	issued := time.Now()
 	l := bucket.Link{IsInviting: true, Invitation: bucket.Invitation{IssuedMS: issued.UnixMilli()}}

@@ -355,7 +355,7 @@ func lookupCommand(name []byte) *command {
 		run: func(*conn, [][]byte) error {
 			return reject("ERR unknown command '%.64s'", name).
 				refusing(unknownCommand,
-					"Compare the commands that the application sends with those in docs/how-to/redis.md.")
+					"Compare the commands that the application sends with those in docs/build/redis.md.")
 		},
 	}
 }

@@ -1,7 +1,7 @@
 // Package resp serves the Redis protocol, in versions RESP2 and RESP3. Like package httpapi, it is
 // an adapter over the coordinator, and the two share the node's limits. Each Redis database maps to
 // a bucket with conflicts=redis, or to several buckets selected by key prefix. Package redisvalue
-// defines the effect of commands on a key, and docs/how-to/redis.md is the user documentation.
+// defines the effect of commands on a key, and docs/build/redis.md is the user documentation.
 //
 // # Invariants
 //

@@ -50,7 +50,7 @@ func TestBucketWithOtherModeIsNotModified(t *testing.T) {
 	})
 }
 
-// Source: "Dropping a bucket" in docs/how-to/buckets.md.
+// Source: "Dropping a bucket" in docs/build/buckets.md.
 func TestDroppedBucketIsRejected(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Databases = []string{"gone"} }, func(w *world) {
 		w.dial().talk("SET k v => -NODB bucket gone was dropped and refuses writes: restore it…")

@@ -15,7 +15,7 @@ func updated(g Registry, w byte, change func(*Properties)) Registry {
 	return Merge(g, Registry{g.Declare("b", p, writer(w))})
 }
 
-// Source: "Creating and configuring a bucket" in docs/how-to/buckets.md.
+// Source: "Creating and configuring a bucket" in docs/build/buckets.md.
 func TestConcurrentChangesOfDifferentPropertiesBothHold(t *testing.T) {
 	// The literal has no field names, so that a new property must be added to this test.
 	set := Properties{

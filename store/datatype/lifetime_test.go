@@ -310,7 +310,7 @@ func TestPutMergesWithADeleteThatItCannotReach(t *testing.T) {
 }
 
 // A patch has no expiry only if its bucket has no TTL; see "Expiring keys with a TTL" in
-// docs/how-to/buckets.md.
+// docs/build/buckets.md.
 func TestPatchRemovesAnExpiryFromTheBucketsTTL(t *testing.T) {
 	renewal := func(body string) Mutation {
 		return Mutation{Op: &Patch{Body: []byte(body), ExpiresMS: 2000, IsExpiryDefault: true}, Scope: SupersedeRead}

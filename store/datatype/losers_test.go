@@ -108,7 +108,7 @@ func TestOnlyPossibleLosersAreContested(t *testing.T) {
 }
 
 // A second assignment of a set takes its members over from the run that the client has read. The
-// other run must not keep them from being removed ("Late duplicates" in docs/how-to/maps.md).
+// other run must not keep them from being removed (docs/reference/guarantees.md).
 func TestRemovalFromAReassignedSetSucceedsOrFails(t *testing.T) {
 	for removal, want := range map[string]string{
 		`remove-from-set /s 1`: `{"s":[2]}`,

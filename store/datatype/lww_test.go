@@ -80,7 +80,7 @@ func TestFutureTimestamps(t *testing.T) {
 }
 
 // The newest value wins even when it is deleted or expired ("Last write wins" in
-// docs/how-to/buckets.md). Hints, repairs and links all deliver an old value by a merge.
+// docs/build/buckets.md). Hints, repairs and links all deliver an old value by a merge.
 func TestOverwrittenValueNeverReappears(t *testing.T) {
 	const laterMS = 1000
 

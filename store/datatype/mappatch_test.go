@@ -89,7 +89,7 @@ func TestMapCanBeWrittenBackAfterConflictingPatches(t *testing.T) {
 	}
 }
 
-// "The operations of one request are applied in order" (docs/how-to/maps.md), although those on one
+// "The operations of one request are applied in order" (docs/build/maps.md), although those on one
 // set are merged.
 func TestGroupedSetOperationsActInOrder(t *testing.T) {
 	forSeeds(t, *runsFlag*5, func(seed uint64) error {

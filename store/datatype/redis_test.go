@@ -44,7 +44,8 @@ func TestExpiredFieldsFillTheObjectUntilTheyAreDropped(t *testing.T) {
 	}
 	must(add("c", 30))
 
-	// DEL frees the space at once, even if all fields have expired. Source: docs/guarantees.md.
+	// DEL frees the space at once, even if all fields have expired. Source:
+	// docs/reference/guarantees.md.
 	wantErr(t, add("d", 50), object.ErrTooLarge)
 
 	u, err := applyEdit(&redisvalue.Edit{Verb: redisvalue.Delete}, Target{Object: r.object, Dot: r.mint(), NowMS: 50})

@@ -189,8 +189,8 @@ func (m *settleModel) check(c mapCopy) error {
 }
 
 // In every replica, and in the merge of any two, a call takes effect once unless a removal has seen
-// one of its runs. docs/guarantees.md lists the two exceptions, both for duplicates of settled
-// calls.
+// one of its runs. docs/reference/guarantees.md lists the two exceptions, both for duplicates of
+// settled calls.
 func TestCallsCountOnceUnderRemovalsAndSettling(t *testing.T) {
 	skiptest.Slow(t)
 

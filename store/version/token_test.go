@@ -55,7 +55,7 @@ func TestTokenCarriesDigests(t *testing.T) {
 }
 
 // Digests and attachments are unkeyed hashes of values. An application may hand a context to a user
-// who must not learn those values ("opaque token" in docs/glossary.md).
+// who must not learn those values ("opaque token" in docs/reference/glossary.md).
 func TestTokenHidesItsDigests(t *testing.T) {
 	seen, attachment := Vector{{1, 2}}, []byte("the ID of a put")
 	wantBytes := len(sealer.Seal("b", "k", seen.WithDigests([]uint64{1}), attachment...))

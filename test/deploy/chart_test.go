@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// release is an installation of the chart. Its methods follow docs/how-to/kubernetes.md.
+// release is an installation of the chart. Its methods follow docs/operate/kubernetes.md.
 type release struct {
 	*kubelet
 	chart, token string

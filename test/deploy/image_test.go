@@ -122,7 +122,7 @@ func TestImageIsNotOpenByDefault(t *testing.T) {
 // guideScript returns the bash blocks of the container guide, adapted to the release in dist/.
 func guideScript(t *testing.T) (script, tag string) {
 	for _, m := range regexp.MustCompile("(?s)```bash\n(.*?)```").FindAllStringSubmatch(
-		read(root+"/docs/how-to/containers.md"), -1,
+		read(root+"/docs/operate/containers.md"), -1,
 	) {
 		script += m[1]
 	}
@@ -130,7 +130,7 @@ func guideScript(t *testing.T) (script, tag string) {
 	return strings.NewReplacer("0.1.0", version, "amd64", runtime.GOARCH).Replace(script), "starling:" + version
 }
 
-// The commands of docs/how-to/containers.md work as written. The guide's containers are then used
+// The commands of docs/operate/containers.md work as written. The guide's containers are then used
 // to check what happens if a mount is wrong.
 func TestImageGuide(t *testing.T) {
 	e := newEngine(t)

@@ -50,7 +50,7 @@ func boot(t *testing.T, net *network, hostname string, mounts map[string]string)
 
 func (c *container) sh(script string) []string { return c.exec("sh", "-ec", script) }
 
-// Three clean Debian machines become a secure cluster, as docs/how-to/deploy.md says. The third
+// Three clean Debian machines become a secure cluster, as docs/operate/deploy.md says. The third
 // takes the .rpm.
 func TestPackages(t *testing.T) {
 	net := newNetwork(t)

@@ -57,7 +57,7 @@ func (f *localCluster) start(program string, i int) {
 	f.nodes[i] = start(f.t, name(i), exec.Command(argv[0], argv[1:]...))
 }
 
-// rollingRestart restarts some nodes with a program, as docs/how-to/upgrades.md says.
+// rollingRestart restarts some nodes with a program, as docs/operate/upgrades.md says.
 func (f *localCluster) rollingRestart(program string, nodes ...int) {
 	f.t.Helper()
 	for _, i := range nodes {

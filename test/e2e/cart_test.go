@@ -119,7 +119,8 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 	want.Coupons = nil
 
 	// The attempts that only the killed node has stored are late duplicates from a frozen node.
-	// They count until they are settled, which must need no further write; see docs/guarantees.md.
+	// They count until they are settled, which must need no further write; see
+	// docs/reference/guarantees.md.
 	c.run("start", victim)
 	waittest.NoError(t, "the late duplicates to be settled", func() error { return checkCart(owners[0], "all") })
 

@@ -17,7 +17,7 @@ import (
 	"starling/internal/waittest"
 )
 
-const testingGuide = "docs/how-to/testing.md"
+const testingGuide = "docs/build/testing.md"
 
 // fixtureSuites build a test suite for each language in dir, and return the command line that runs
 // it there. A suite consists of a file in testdata/clients/fixtures and the example in the guide.

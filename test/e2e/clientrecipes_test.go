@@ -35,8 +35,16 @@ func codeBlocks(t *testing.T, page, language string) (code string) {
 	return code
 }
 
+// buildGuide returns the path of a guide for developers in a tree.
+func buildGuide(tree, name string) string {
+	if tree == previous {
+		return previousGuide(name + ".md")
+	}
+	return "docs/build/" + name + ".md"
+}
+
 // copyRecipes copies the recipes of a tree that have an extension to dir, as NAME.EXTENSION, and
-// returns their paths. It adds the code of a how-to page as the recipe "guide".
+// returns their paths. It adds the code of a guide as the recipe "guide".
 func copyRecipes(t *testing.T, tree, dir, extension, guide string) (files []string) {
 	recipes := readPages(t, tree+"client/recipes/*/main"+extension)
 	recipes["guide/"] = guide
@@ -57,9 +65,9 @@ var recipeBuilders = map[string]func(t *testing.T, tree, source, dir string) str
 		return "'" + dir + "/NAME'"
 	},
 	"python": func(t *testing.T, tree, _, dir string) string {
-		copyRecipes(t, tree, dir, ".py", codeBlocks(t, tree+"docs/how-to/python.md", "python"))
+		copyRecipes(t, tree, dir, ".py", codeBlocks(t, buildGuide(tree, "python"), "python"))
 		const setup = "import os, starling\ndb = starling.Client(os.environ['STARLING_ENDPOINT'])\n"
-		highScore := setup + codeBlocks(t, tree+"docs/how-to/buckets.md", "python")
+		highScore := setup + codeBlocks(t, buildGuide(tree, "buckets"), "python")
 		noError(t, os.WriteFile(filepath.Join(dir, "high-score.py"), []byte(highScore), 0o600))
 
 		// mypy reports no errors in an installed package, so it also receives the package's source.
@@ -70,7 +78,7 @@ var recipeBuilders = map[string]func(t *testing.T, tree, source, dir string) str
 		return "'" + mypy.Path + "' -u '" + dir + "/NAME.py'"
 	},
 	"typescript": func(t *testing.T, tree, _, dir string) string {
-		files := copyRecipes(t, tree, dir, ".ts", codeBlocks(t, tree+"docs/how-to/typescript.md", "ts"))
+		files := copyRecipes(t, tree, dir, ".ts", codeBlocks(t, buildGuide(tree, "typescript"), "ts"))
 		noError(t, os.CopyFS(dir, os.DirFS(installed(t, "app"))))
 		tools := installed(t, "typescript/node_modules")
 		mustSucceed(t, exec.Command(tools+"/.bin/tsc", append(files, "--strict",
@@ -130,7 +138,7 @@ func runRecipes(t *testing.T, tree string) {
 
 			if language == "python" || language == "typescript" {
 				guide := newRun(t, "guide")
-				guide.want(0, guide.program, codeBlocks(t, tree+"docs/how-to/"+language+".md", "text"))
+				guide.want(0, guide.program, codeBlocks(t, buildGuide(tree, language), "text"))
 				c.do(http.StatusNotFound, "GET", 1, "/v1/buckets/locks/keys/report", "")
 			}
 		})

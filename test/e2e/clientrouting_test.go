@@ -362,7 +362,7 @@ func TestClientsReadTheirWritesWhileANodeIsIsolated(t *testing.T) {
 	}
 }
 
-// The source is "Limiting connections" in docs/how-to/clients.md.
+// The source is "Limiting connections" in docs/build/clients.md.
 func TestClientsLimitTheirConnections(t *testing.T) {
 	t.Parallel()
 	const limit, keys = 8, 90

@@ -164,7 +164,7 @@ func testConsoleOpensRunbooks(b *browser) {
 		`(y => y > 0 && y < 200)(document.querySelector('[data-anchor=replacing-a-dead-node]')?.getBoundingClientRect().y)`,
 	)
 
-	b.inspect("how-to")
+	b.inspect("guide")
 	b.eval(`location.hash = '#/docs/../../v1/buckets/b/keys/k.md'`, nil)
 	b.waitFor("that only documentation is shown", text("#docs", "no such page"))
 	b.wantNoConsoleErrors()

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,7 +20,7 @@ func TestDocumentedCommandsRun(t *testing.T) {
 	t.Parallel()
 	c := sharedCluster(t)
 	blocks := 0
-	for page, text := range readShellBlockPages(t, "") {
+	for page, text := range readShellBlockPages(t, slices.Concat(taskPages, otherShellPages)...) {
 		blocks += len(shellBlock.FindAllString(text, -1))
 		runShellBlocks(t, c, page)
 	}
@@ -29,10 +30,12 @@ func TestDocumentedCommandsRun(t *testing.T) {
 	}
 }
 
-// readShellBlockPages returns the pages of a tree whose "sh" blocks must run.
-func readShellBlockPages(t *testing.T, tree string) map[string]string {
-	pages := readPages(t, tree+"README.md", tree+"docs/*.md",
-		tree+"docs/how-to/*.md", tree+"docs/reference/*.md", tree+"docs/design/*.md")
+// otherShellPages matches the pages besides taskPages whose "sh" blocks must run.
+var otherShellPages = []string{"docs/*.md", "docs/reference/*.md", "docs/design/*.md"}
+
+// readShellBlockPages returns the pages that match the patterns and have "sh" blocks.
+func readShellBlockPages(t *testing.T, patterns ...string) map[string]string {
+	pages := readPages(t, patterns...)
 	maps.DeleteFunc(pages, func(_, text string) bool { return !shellBlock.MatchString(text) })
 	return pages
 }

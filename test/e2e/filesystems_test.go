@@ -135,14 +135,14 @@ func TestFileSystemIgnoresDirectIO(t *testing.T) {
 	n.wantScrubToRepair()
 }
 
-// The commands in "Encrypting data at rest" (docs/how-to/security.md) keep values off the disk. The
-// node works in the encrypted directory, and does not start without the key.
+// The commands in "Encrypting data at rest" (docs/operate/security.md) keep values off the disk.
+// The node works in the encrypted directory, and does not start without the key.
 func TestFileSystemEncryption(t *testing.T) {
 	if _, err := exec.LookPath("fscrypt"); err != nil {
 		skiptest.Missing(t, "fscrypt (Debian: apt-get install fscrypt)")
 	}
 
-	const page = "docs/how-to/security.md"
+	const page = "docs/operate/security.md"
 	_, section, _ := strings.Cut(readPages(t, page)[page], "## Encrypting data at rest")
 	section, _, _ = strings.Cut(section, "\n## ")
 	blocks := fencedBlock.FindAllStringSubmatch(section, -1)

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-const goGuide = "docs/how-to/go.md"
+const goGuide = "docs/build/go.md"
 
-// The program of docs/how-to/go.md is a module of its own, which needs nothing but the client,
+// The program of docs/build/go.md is a module of its own, which needs nothing but the client,
 // and prints what the page says.
 func TestClientExampleAsSeparateModule(t *testing.T) {
 	t.Parallel()

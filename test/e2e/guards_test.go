@@ -25,7 +25,7 @@ func (c *cluster) expiryOf(key string) string {
 	return c.do(200, "GET", 1, key, "").Header.Get("Starling-Expires-At")
 }
 
-// The guards are described in docs/how-to/conditions.md. With four nodes, one node must forward
+// The guards are described in docs/build/conditions.md. With four nodes, one node must forward
 // each key's requests.
 func TestGuardsOfEdits(t *testing.T) {
 	simulate(t, 4, []string{"STARLING_REDIS_DATABASES=linearizable"}, func(t *testing.T, c *cluster) {

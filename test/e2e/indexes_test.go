@@ -83,7 +83,7 @@ func testLimitOnEntries(t *testing.T, c *cluster, mode string) {
 	c.do(404, "GET", 1, key, "")
 }
 
-// Source: "Adding and dropping an index" in docs/how-to/indexes.md.
+// Source: "Adding and dropping an index" in docs/build/indexes.md.
 func TestRestoreKeepsIndexes(t *testing.T) {
 	withOperator(t, 3, func(t *testing.T, c *cluster, o *operator) {
 		for _, mode := range []string{"siblings", "lww", "map", "linearizable"} {

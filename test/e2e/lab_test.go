@@ -117,9 +117,9 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-const labGuide = "docs/how-to/lab.md"
+const labGuide = "docs/start/lab.md"
 
-// The demo accepts the lines that the how-to page tells the reader to type.
+// The demo accepts the lines that the guide tells the reader to type.
 func TestLabPage(t *testing.T) { runLabGuide(t, labGuide) }
 
 func runLabGuide(t *testing.T, page string) {

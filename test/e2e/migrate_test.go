@@ -195,7 +195,7 @@ func testImportCanBeRerun(t *testing.T, c *cluster, o importer.Options) {
 	wantCopy(t, records{record("lww", "late", "1")}, o, "equal:0 written:1")
 }
 
-const movingInGuide = "docs/how-to/moving-in.md"
+const movingInGuide = "docs/operate/moving-in.md"
 
 // The commands of the page work with a real server, also if a hash field has an expiry time.
 func TestDocumentedRedisDump(t *testing.T) {

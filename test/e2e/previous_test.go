@@ -22,6 +22,14 @@ const previous = "bin/.previous/"
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 
+// previousGuide returns the path at which the previous release has a guide.
+func previousGuide(page string) string { return previous + "docs/how-to/" + filepath.Base(page) }
+
+// markedBlock matches a code block that the previous release's docs mark as impossible to run here,
+// with the paragraph before it.
+var markedBlock = regexp.MustCompile(
+	`needs?\s+other\s+(?:machines|programs)(?:.*\n)(?:.+\n)*\n` + "```(?s:.*?)\n```\n")
+
 // upgradeHeading begins the changelog's steps for programs of the previous release. The steps for
 // earlier releases must not excuse a new change.
 const upgradeHeading = "### Upgrading from the previous release\n"
@@ -42,12 +50,24 @@ func hasUpgradeStep(changelog, name string) bool {
 // isExcused reports whether an upgrade step names a file of the previous release. The whole path
 // must match, so that a step for client/python/README.md does not excuse README.md.
 func isExcused(changelog, oldPath string) bool {
-	return slices.Contains(upgradeCode(changelog), "`"+strings.TrimPrefix(oldPath, previous)+"`")
+	return slices.Contains(upgradeCode(changelog), "`"+currentPath(oldPath)+"`")
+}
+
+// currentPath returns today's path of a file of the previous release.
+func currentPath(oldPath string) string {
+	name := strings.TrimPrefix(oldPath, previous)
+	for _, part := range []string{"/start/", "/build/", "/operate/"} {
+		moved := strings.Replace(name, "/how-to/", part, 1)
+		if _, err := os.Stat(filepath.Join(root, moved)); err == nil {
+			return moved
+		}
+	}
+	return name
 }
 
 // readCurrent returns today's version of a file of the previous release, or "" if it was removed.
 func readCurrent(oldPath string) string {
-	text, _ := os.ReadFile(filepath.Join(root, strings.TrimPrefix(oldPath, previous)))
+	text, _ := os.ReadFile(filepath.Join(root, currentPath(oldPath)))
 	return string(text)
 }
 
@@ -100,28 +120,46 @@ func TestClientsRunThePreviousGuides(t *testing.T) {
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
 			t.Logf("If an intended change breaks this page, an upgrade step in CHANGELOG.md must mention `%s`.",
-				strings.TrimPrefix(page, previous))
+				currentPath(page))
 			run(t, page)
 		})
 	}
 
-	// A walkthrough is slow, so a change to only its prose does not make it run.
-	for page, text := range readTaskPages(t, previous) {
-		if steps := parseSteps(text); len(steps) > 0 && !reflect.DeepEqual(steps, parseSteps(readCurrent(page))) {
-			runIfChanged(page, func(t *testing.T, page string) { runPage(t, page) })
+	// A walkthrough is slow, so it does not run if one of today's has all its steps, in order.
+	oldPages := readPages(t, previous+"README.md", previous+"docs/getting-started.md", previousGuide("*.md"))
+	delete(oldPages, previousGuide("containers.md")) // It needs Docker.
+	for page, text := range oldPages {
+		if steps := parseSteps(markedBlock.ReplaceAllString(text, "\n")); !isRunToday(t, steps) {
+			runIfChanged(page, func(t *testing.T, page string) { runSteps(t, page, steps) })
 		}
 	}
-	for page := range readShellBlockPages(t, previous) {
+	for page := range readShellBlockPages(t, previous+"docs/how-to/*.md", previous+"docs/reference/*.md") {
 		runIfChanged(page, func(t *testing.T, page string) { runShellBlocks(t, sharedCluster(t), page) })
 	}
 
-	runIfChanged(previous+goGuide, func(t *testing.T, page string) {
+	runIfChanged(previousGuide(goGuide), func(t *testing.T, page string) {
 		upgradeGoDirective(t, changelog, page)
 		runGoGuide(t, page)
 	})
-	runIfChanged(previous+testingGuide, runFixtureSuites)
-	runIfChanged(previous+movingInGuide, runRedisDump)
-	runIfChanged(previous+labGuide, runLabGuide)
+	runIfChanged(previousGuide(testingGuide), runFixtureSuites)
+	runIfChanged(previousGuide(movingInGuide), runRedisDump)
+	runIfChanged(previousGuide(labGuide), runLabGuide)
+}
+
+// isRunToday reports whether steps are a subsequence of one of today's walkthroughs.
+func isRunToday(t *testing.T, steps []step) bool {
+	for page := range walkthroughs {
+		rest := steps
+		for _, s := range parseSteps(runnableText(t, page)) {
+			if len(rest) > 0 && reflect.DeepEqual(s, rest[0]) {
+				rest = rest[1:]
+			}
+		}
+		if len(rest) == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // goDirective matches the line of a go.mod file that sets the version of Go.

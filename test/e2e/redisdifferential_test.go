@@ -104,7 +104,7 @@ func TestRedisDifferential(t *testing.T) {
 				for _, line := range strings.Split(string(text), "\n")[1:] {
 					phrase, ok := strings.CutPrefix(line, "# ")
 					if ok && mustDiffer && !strings.Contains(redisPage(t), phrase) {
-						t.Errorf("docs/how-to/redis.md does not mention %q", phrase)
+						t.Errorf("docs/build/redis.md does not mention %q", phrase)
 					}
 					if command, _, ok := strings.Cut(line, " => "); ok {
 						if want, got := redis.do(command), starling.do(command); (got != want) != mustDiffer {

@@ -119,7 +119,7 @@ func TestRedisLibraries(t *testing.T) {
 			pinned := strings.Fields(l.packages)[0]
 			listed := l.name + " " + strings.TrimLeft(pinned[strings.LastIndex(pinned, "@"):], "@v")
 			if !strings.Contains(redisPage(t), listed) {
-				t.Errorf("docs/how-to/redis.md does not list %s", listed)
+				t.Errorf("docs/build/redis.md does not list %s", listed)
 			}
 
 			dir, command := l.install(t)

@@ -26,9 +26,9 @@ import (
 
 var redisSource = flag.String("redis-source", "", "`directory` with the source of Redis 7.0, whose tests are run")
 
-// redisPage returns docs/how-to/redis.md as a single line, so that tests can search it for phrases.
+// redisPage returns docs/build/redis.md as a single line, so that tests can search it for phrases.
 func redisPage(t *testing.T) string {
-	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "redis.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "build", "redis.md"))
 	noError(t, err)
 	return strings.Join(strings.Fields(string(page)), " ")
 }
@@ -189,7 +189,7 @@ func (c *cluster) maxRedisConnections(except int) int {
 // startRedisProxy runs HAProxy as the docs configure it, and returns its address.
 func (c *cluster) startRedisProxy(dir string) string {
 	address := fmt.Sprint("127.0.0.1:", c.base+90)
-	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "redis.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "operate", "proxies.md"))
 	noError(c.t, err)
 
 	_, config, _ := strings.Cut(string(page), "```haproxy\n")

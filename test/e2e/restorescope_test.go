@@ -18,7 +18,7 @@ func withOperator(t *testing.T, nodes int, test func(t *testing.T, c *cluster, o
 	})
 }
 
-// Source: "Recovering deleted keys" in docs/how-to/backup.md, and cockroachdb/cockroach#57468.
+// Source: "Recovering deleted keys" in docs/operate/backup.md, and cockroachdb/cockroach#57468.
 func TestRestoreOfAPrefixTouchesNoOtherKey(t *testing.T) {
 	withOperator(t, 1, func(t *testing.T, _ *cluster, o *operator) {
 		ctx := t.Context()
@@ -64,7 +64,7 @@ func TestRestoreOfAPrefixTouchesNoOtherKey(t *testing.T) {
 	})
 }
 
-// Source: "Dropping a bucket" in docs/how-to/buckets.md, and scylladb/scylla-manager#3677.
+// Source: "Dropping a bucket" in docs/build/buckets.md, and scylladb/scylla-manager#3677.
 func TestRestoreOfADroppedBucketWhileClientsWrite(t *testing.T) {
 	withOperator(t, 3, func(t *testing.T, _ *cluster, o *operator) {
 		ctx := t.Context()
@@ -98,7 +98,7 @@ func TestRestoreOfADroppedBucketWhileClientsWrite(t *testing.T) {
 	})
 }
 
-// Source: "What to expect from a restore" in docs/how-to/backup.md.
+// Source: "What to expect from a restore" in docs/operate/backup.md.
 func TestFailedBucketsDoNotHoldUpARestore(t *testing.T) {
 	withOperator(t, 3, func(t *testing.T, c *cluster, o *operator) {
 		ctx := t.Context()
@@ -148,7 +148,7 @@ func TestDropDuringARestoreFailsOnlyThatBucket(t *testing.T) {
 	}, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB")
 }
 
-// Source: "Rolling a bucket back" in docs/how-to/backup.md.
+// Source: "Rolling a bucket back" in docs/operate/backup.md.
 func TestEventsThatARewindHasUndoneCountAgain(t *testing.T) {
 	withOperator(t, 1, func(t *testing.T, _ *cluster, o *operator) {
 		add := func(delta int64, id string) {

@@ -217,7 +217,7 @@ func updateTo(t *testing.T, cl *client.Client, bucket, key, value string) {
 }
 
 // An edit removes an expiry that came from a TTL that the bucket no longer has, and keeps an expiry
-// that a client has chosen ("Expiring keys with a TTL" in docs/how-to/buckets.md).
+// that a client has chosen ("Expiring keys with a TTL" in docs/build/buckets.md).
 func TestEditsAfterTheBucketsTTLIsRemoved(t *testing.T) {
 	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
 		cl := c.dial(1)
@@ -269,7 +269,7 @@ func TestEditsAfterTheBucketsTTLIsRemoved(t *testing.T) {
 }
 
 // Update must neither undo a renewal nor store a fragment of an expired map ("Editing a profile" in
-// docs/how-to/maps.md).
+// docs/build/maps.md).
 func TestUpdateOfAMapThatIsAboutToExpire(t *testing.T) {
 	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
 		c.declare("carts", `{"conflicts":"map","ttl":"30d"}`)

@@ -17,10 +17,6 @@ import (
 )
 
 var (
-	// cannotRunHere matches the phrases that mark commands as impossible to run in a test. A phrase
-	// covers its own paragraph, and a code block, list or table that directly follows the
-	// paragraph.
-	cannotRunHere = regexp.MustCompile(`needs?\s+other\s+(machines|programs)`)
 	// fencedBlock matches a code block and captures the paragraph before it, its language and its
 	// text.
 	fencedBlock = regexp.MustCompile("(?m)((?:^[^`\n].*\n|^`[^`].*\n)*)\n```(.*)\n((?s:.*?))^```")
@@ -46,12 +42,10 @@ type step struct {
 func parseSteps(page string) []step {
 	var steps []step
 	for _, m := range fencedBlock.FindAllStringSubmatch(page, -1) {
-		intro, language, text := m[1], m[2], m[3]
-		switch {
-		case cannotRunHere.MatchString(intro):
-		case language == "sh path" || language == "bash":
+		switch language, text := m[2], m[3]; language {
+		case "sh path", "bash":
 			steps = append(steps, step{script: text})
-		case language == "console":
+		case "console":
 			for line := range strings.Lines(text) {
 				if command, ok := strings.CutPrefix(line, "$ "); ok {
 					steps = append(steps, step{script: command})
@@ -78,23 +72,26 @@ func normalize(output string) string {
 
 // walkthroughs lists the pages whose commands are run, each with text that the commands must print.
 var walkthroughs = map[string][]string{
-	"README.md":                 {"Try next:"},
-	"docs/getting-started.md":   nil,
-	"docs/how-to/backup.md":     nil,
-	"docs/how-to/buckets.md":    nil,
-	"docs/how-to/changes.md":    {"exit code 7"},
-	"docs/how-to/conditions.md": nil,
-	"docs/how-to/import.md":     {"exit code 5"},
-	"docs/how-to/indexes.md":    nil,
-	"docs/how-to/links.md":      nil,
-	"docs/how-to/maps.md":       nil,
-	"docs/how-to/watch.md":      {"304\n", "404\n"},
-	"docs/how-to/redis.md":      {"(integer) 42", "(integer) 1", "(integer) 99"},
-	"docs/how-to/tracing.md":    {`"sync"`},
-	"docs/how-to/security.md":   nil,
-	"docs/how-to/operations.md": {"red", "green", "no fault found", "converged", "n2 may be stopped", "starling-diag/"},
+	"README.md":                     {"Try next:"},
+	"docs/start/getting-started.md": nil,
 
-	"docs/how-to/transactions.md": nil,
+	"docs/build/buckets.md":      nil,
+	"docs/build/changes.md":      {"304\n", "404\n", "exit code 7"},
+	"docs/build/conditions.md":   {"204\n412\n"},
+	"docs/build/indexes.md":      nil,
+	"docs/build/keys.md":         nil,
+	"docs/build/maps.md":         nil,
+	"docs/build/redis.md":        {"(integer) 42", "(integer) 1", "(integer) 99"},
+	"docs/build/transactions.md": nil,
+
+	"docs/operate/backup.md":     nil,
+	"docs/operate/disks.md":      nil,
+	"docs/operate/import.md":     {"exit code 5"},
+	"docs/operate/links.md":      nil,
+	"docs/operate/membership.md": {"red", "green", "n2 may be stopped"},
+	"docs/operate/monitoring.md": {"no fault found", "converged", "starling-diag/"},
+	"docs/operate/security.md":   nil,
+	"docs/operate/tracing.md":    {`"sync"`},
 }
 
 // Each page's commands run in order in one shell, on free ports, and print what the page shows.
@@ -103,7 +100,7 @@ func TestWalkthroughs(t *testing.T) {
 	for page, prints := range walkthroughs {
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
-			out := runPage(t, page)
+			out := runSteps(t, page, parseSteps(runnableText(t, page)))
 			for _, want := range prints {
 				if !strings.Contains(out, want) {
 					t.Errorf("the commands do not print %q:\n%s", want, tail([]byte(out), 8000))
@@ -113,14 +110,13 @@ func TestWalkthroughs(t *testing.T) {
 	}
 }
 
-// runPage runs the steps of a page, checks their output, and returns all of it.
-func runPage(t *testing.T, page string) string {
+// runSteps runs the steps of a page, checks their output, and returns all of it.
+func runSteps(t *testing.T, page string, steps []step) string {
 	t.Helper()
 	if _, err := exec.LookPath("redis-cli"); err != nil && filepath.Base(page) == "redis.md" {
 		skiptest.Missing(t, "redis-cli (Debian: apt-get install redis-tools)")
 	}
 
-	steps := parseSteps(readPages(t, page)[page])
 	if len(steps) < 5 {
 		t.Fatalf("found only %d steps", len(steps))
 	}
@@ -195,30 +191,28 @@ var (
 	// arguments. It has no list of programs, so that a new program cannot be overlooked. Output and
 	// other text of this form belongs in quotation marks.
 	commandLike = regexp.MustCompile(`(?s)^(?:[A-Z_]+=\S* )*(?:bin/)?(--.*|[a-z.][\w./-]*\s.*)`)
-	// pageBlock matches a whole code block, or else a paragraph, list or table.
-	pageBlock = regexp.MustCompile("(?m)^```(?s:.*?)^```|(?:^.+\n)+")
-	// listOrTable matches the start of a list or table.
-	listOrTable = regexp.MustCompile(`^(- |1\. |\|)`)
 	// checkPrerequisites matches the prerequisites of a "make check" test.
 	checkPrerequisites = regexp.MustCompile(`(?m)^check\.[a-z-]+:(.*?)##`)
 )
 
 // Each command and flag that a task page mentions, even in passing, is run by a test or by .ci/run,
-// unless it is marked as needing other machines or programs.
+// unless exemptions lists it.
 func TestMentionedCommandsAreRun(t *testing.T) {
 	skiptest.InShortMode(t, "it only searches text, which is slow under the race detector")
 	t.Parallel()
 	executed := executedLines(t)
-	for page, text := range readTaskPages(t, "") {
+	for page := range readPages(t, taskPages...) {
+		text := runnableText(t, page)
 		if _, isRun := walkthroughs[page]; !isRun && len(parseSteps(text)) > 0 {
 			t.Errorf("%s has commands that can run here, but is not listed in walkthroughs", page)
 		}
-		if fences, blocks := strings.Count(text, "```"), len(fencedBlock.FindAllString(text, -1)); fences != 2*blocks {
+		whole := readPages(t, page)[page]
+		if strings.Count(whole, "```") != 2*len(fencedBlock.FindAllString(whole, -1)) {
 			t.Errorf("%s has a code block that no test can find: put a blank line before it, and do not indent it",
 				page)
 		}
 
-		for _, command := range unmarkedCommands(text) {
+		for _, command := range mentionedCommands(text) {
 			want := essentialWords(command)
 			if !slices.ContainsFunc(executed, func(line string) bool { return containsWords(line, want) }) {
 				t.Errorf("%s mentions %q, but no test runs it", page, command)
@@ -227,67 +221,25 @@ func TestMentionedCommandsAreRun(t *testing.T) {
 	}
 }
 
-// readTaskPages returns the pages of a tree whose commands must run on this machine. The tree is a
-// path in the repository that ends in a slash, or empty for the repository itself.
-func readTaskPages(t *testing.T, tree string) map[string]string {
-	pages := readPages(t, tree+"README.md", tree+"docs/getting-started.md", tree+"docs/how-to/*.md")
+// taskPages matches the pages whose commands must run on this machine.
+var taskPages = []string{"README.md", "docs/start/*.md", "docs/build/*.md", "docs/operate/*.md"}
 
-	// All commands of this page need Docker. TestImageGuide in test/deploy runs them.
-	delete(pages, tree+"docs/how-to/containers.md")
-	return pages
-}
-
-func TestUnmarkedCommands(t *testing.T) {
-	t.Parallel()
-	page := strings.ReplaceAll(`Run ~make a~ or ~X=1 ./b.sh up~ with ~--c~, and set ~d: 1~ in ~e.yaml~.
-
-This needs
-other machines, like ~helm install~:
-
-~~~console
-$ starling marked
-
-$ starling marked too
-~~~
-
-The marker does not reach ~starling f~.
-
-These need other programs:
-
-- ~kubectl drain~
-
-~~~text
-starling g
-~~~
-`, "~", "`")
-
-	want := []string{"make a", "./b.sh up", "--c", "starling f", "starling g"}
-	if got := unmarkedCommands(page); !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-// unmarkedCommands returns the commands that a page mentions outside the reach of cannotRunHere.
-// In code blocks it finds only starling commands, because other tests run the shell blocks whole.
-func unmarkedCommands(page string) (commands []string) {
-	previous := ""
+// mentionedCommands returns the commands that a page mentions. In code blocks it finds only
+// starling commands, because other tests run the shell blocks whole.
+func mentionedCommands(page string) (commands []string) {
 	for _, block := range pageBlock.FindAllString(page, -1) {
-		isCode := strings.HasPrefix(block, "```")
-		switch {
-		case cannotRunHere.MatchString(block):
-		case cannotRunHere.MatchString(previous) && (isCode || listOrTable.MatchString(block)):
-		case isCode:
+		if strings.HasPrefix(block, "```") {
 			for _, m := range starlingCommand.FindAllStringSubmatch(block, -1) {
 				commands = append(commands, m[1])
 			}
-		default:
-			for _, span := range codeSpan.FindAllStringSubmatch(block, -1) {
-				if m := commandLike.FindStringSubmatch(span[1]); m != nil {
-					commands = append(commands, m[1])
-				}
+			continue
+		}
+
+		for _, span := range codeSpan.FindAllStringSubmatch(block, -1) {
+			if m := commandLike.FindStringSubmatch(span[1]); m != nil {
+				commands = append(commands, m[1])
 			}
 		}
-		previous = block
 	}
 
 	return commands
@@ -298,7 +250,7 @@ func unmarkedCommands(page string) (commands []string) {
 func executedLines(t *testing.T) (lines []string) {
 	t.Helper()
 	for page := range walkthroughs {
-		for _, s := range parseSteps(readPages(t, page)[page]) {
+		for _, s := range parseSteps(runnableText(t, page)) {
 			lines = append(lines, strings.FieldsFunc(s.script, func(r rune) bool { return r == ';' || r == '\n' })...)
 		}
 	}

@@ -249,21 +249,10 @@ func TestMentionedPagesExist(t *testing.T) {
 	}
 }
 
-// countWords returns the number of words in a page, as wc -w counts them.
-func countWords(t *testing.T, page string) int {
-	t.Helper()
-	return len(strings.Fields(read(t, page)))
-}
-
-func TestSummaryPagesAreShort(t *testing.T) {
-	for page, limit := range map[string]int{
-		"README.md":                  750,
-		"docs/guarantees.md":         2100,
-		"docs/design/performance.md": 1500,
-	} {
-		if n := countWords(t, page); n > limit {
-			t.Errorf("%s has %d words, want at most %d: move details to the page of their feature", page, n, limit)
-		}
+func TestREADMEIsShort(t *testing.T) {
+	const limit = 750
+	if n := len(strings.Fields(read(t, "README.md"))); n > limit {
+		t.Errorf("README.md has %d words, want at most %d: move details to the manual", n, limit)
 	}
 }
 

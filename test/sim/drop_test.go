@@ -271,7 +271,7 @@ func TestWriteDuringModeChangeIsNotLost(t *testing.T) {
 	})
 }
 
-// Source: "Dropping a bucket" in docs/how-to/buckets.md.
+// Source: "Dropping a bucket" in docs/build/buckets.md.
 func TestDroppedBucketRefusesEveryWrite(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		const b = "/v1/buckets/b"

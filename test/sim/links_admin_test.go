@@ -460,7 +460,7 @@ func restartSites(sites [2]*secureCluster, downtime time.Duration, level certs.L
 }
 
 // While security is being enabled, links continue, and are reported until they have been renewed.
-// Anonymous invitations end in the last round (docs/how-to/security.md).
+// Anonymous invitations end in the last round (docs/operate/security.md).
 func TestLinksWhileSecurityIsEnabled(t *testing.T) {
 	withSecureSites(t, certs.Off, func(t *testing.T, sites [2]*secureCluster) {
 		ctx := t.Context()
@@ -553,7 +553,7 @@ func TestAnonymousSitesAreReportedUntilEachIsRenewed(t *testing.T) {
 	})
 }
 
-// A link over plain HTTP is reported even if an admin has added it (docs/how-to/security.md).
+// A link over plain HTTP is reported even if an admin has added it (docs/operate/security.md).
 func TestPlainLinkNeedsRenewal(t *testing.T) {
 	withSecureSites(t, certs.Off, func(t *testing.T, sites [2]*secureCluster) {
 		ctx := t.Context()
@@ -569,7 +569,7 @@ func TestPlainLinkNeedsRenewal(t *testing.T) {
 	})
 }
 
-// An invitation expires after 24 hours, and an established link does not (docs/how-to/links.md).
+// An invitation expires after 24 hours, and an established link does not (docs/operate/links.md).
 func TestExpiredInvitationStaysInvalid(t *testing.T) {
 	withSecureSites(t, certs.Require, func(t *testing.T, sites [2]*secureCluster) {
 		ctx := t.Context()

@@ -27,7 +27,7 @@ func (c *Cluster) wantProperties(name string, properties ...string) {
 	}
 }
 
-// Source: "Creating and configuring a bucket" in docs/how-to/buckets.md.
+// Source: "Creating and configuring a bucket" in docs/build/buckets.md.
 func TestBucketUpdatesOnBothSidesOfASplitHold(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		c.updateBucket(1, "b", `"ttl":"1h"`)

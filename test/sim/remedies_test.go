@@ -11,8 +11,8 @@ import (
 	"starling/store/datatype"
 )
 
-// Each test in this file causes an anomaly from docs/guarantees.md, and shows that the remedy on
-// that page prevents or ends it.
+// Each test in this file causes an anomaly from docs/reference/guarantees.md, and shows that the
+// remedy on that page prevents or ends it.
 
 // awaitBody waits until a read of the key k at node i succeeds, and checks its value.
 func (c *Cluster) awaitBody(i int, query, want string) {

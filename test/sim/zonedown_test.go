@@ -42,7 +42,7 @@ func TestFeedStartsWhileAZoneIsUnreachable(t *testing.T) {
 }
 
 // The hints for a dead member do not keep its zone from being restarted ("Restarting nodes safely"
-// in docs/how-to/operations.md).
+// in docs/operate/membership.md).
 func TestZoneOfADeadMemberIsSafeToStop(t *testing.T) {
 	withLargeZone(t, func(c *Cluster) {
 		key := c.keyOwnedBy(func(owners []int) bool { return slices.Contains(owners, 4) })

@@ -23,7 +23,8 @@ type overviewRow struct {
 	diskKiB             float64 // written to the device for each operation, or NaN if unknown
 }
 
-// overview runs the workloads for the table and the chart at the top of docs/design/performance.md.
+// overview runs the workloads for the table and the chart at the top of
+// docs/reference/performance.md.
 func overview(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	page := f.String("page", "", "Markdown file whose generated table is replaced; the chart is saved beside it")
 	r := defineRounds(f, 9)

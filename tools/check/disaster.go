@@ -22,14 +22,14 @@ import (
 )
 
 const (
-	backupPage = "docs/how-to/backup.md"
+	backupPage = "docs/operate/backup.md"
 	// pageTarget is the target in the page's commands.
 	pageTarget = "s3://acme/starling"
 	drillNodes = 3
 )
 
 // disaster destroys a secure cluster under load and one file of its newest backup, recovers with
-// the commands of the how-to page, and compares the result with the applications' own record.
+// the commands of the backup guide, and compares the result with the applications' own record.
 func disaster(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 2000, "keys in each of the five buckets")
 	d := &drill{Bench: b, s3: defineS3Server(f)}
@@ -67,7 +67,7 @@ func disaster(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// drillPage holds the code blocks of the how-to page that the drill uses.
+// drillPage holds the code blocks of the backup guide that the drill uses.
 type drillPage struct{ createKey, settings, issueCerts, serve, connect, restore string }
 
 var restoreCommand = regexp.MustCompile(`(?m)^starling restore .*`)

@@ -61,7 +61,7 @@ func reference() []byte {
 
 	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the Prometheus text format or as OpenMetrics,
 whichever the scraper asks for. Keys are never labels. A scraper without rights on a bucket gets
-[an alias](../how-to/operations.md#finding-the-source-of-load) for its name.
+[an alias](../operate/monitoring.md#finding-the-source-of-load) for its name.
 
 Histograms have classic buckets, and native ones for scrapers that ask for them;
 ` + "`starling_store_wal_fsync_seconds`" + ` has only classic buckets. The duration of a request that carries

@@ -1,4 +1,4 @@
-"""The limit on the requests that a client has in flight. See "Limiting connections" in docs/how-to/clients.md.
+"""The limit on the requests that a client has in flight. See "Limiting connections" in docs/build/clients.md.
 
 Like the rest of the shared state, this has no mutex. A thread takes a slot first, and returns it if that was
 one too many. A waiter is woken to try again, and is not handed a slot.

@@ -1,4 +1,4 @@
-// The limit on the requests that a client has in flight. See "Limiting connections" in docs/how-to/clients.md.
+// The limit on the requests that a client has in flight. See "Limiting connections" in docs/build/clients.md.
 
 import { now } from "./clock.js";
 import type { Endpoint } from "./endpoint.js";

@@ -69,7 +69,7 @@ clients. Each node or client gets a directory with ca.crt, tls.crt and tls.key.
 Copy that directory to its machine and pass it to --certs-dir.
 
 Do not copy ca.key to the nodes: anyone who has it can issue an admin certificate.
-You can also use certificates from another CA; see docs/how-to/security.md.`,
+You can also use certificates from another CA; see docs/operate/security.md.`,
 		Example: `  starling cert ca
   starling cert node n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
   starling --certs-dir certs/admin --endpoint 10.0.0.1:4700 status`,
@@ -362,7 +362,7 @@ run this command with --old.`,
 		if err = revokeCerts(cmd.Context(), a, fingerprints); err == nil && isNode {
 			a.Note(
 				`The node still has the gossip key: run starling cluster keys rotate. ` +
-					`See "Responding to a compromised node" in docs/how-to/security.md.`)
+					`See "Responding to a compromised node" in docs/operate/security.md.`)
 		}
 		return err
 	}

@@ -29,7 +29,7 @@ TARGET is an absolute path to a directory on the node's machine, or
 s3://BUCKET/PREFIX. It must be allowed by the node's backup_targets setting. The
 node does the work, using its own storage credentials and encryption key. Except
 for prune, TARGET defaults to the first of backup_targets.
-See docs/how-to/backup.md.`,
+See docs/operate/backup.md.`,
 	}
 
 	cmd.AddCommand(newBackupCreateCommand(a), newBackupLsCommand(a), newBackupShowCommand(a), newBackupVerifyCommand(a),

@@ -49,7 +49,7 @@ a file of JSON objects is saved in FILE.import-state, and that of other imports 
 
 The summary lists what had to be changed or left out, and the exit code is 5 if
 anything was left out. That includes a line whose key a later line replaces.
-docs/how-to/import.md has the details.
+docs/operate/import.md has the details.
 
 Use --from to import from another store:
 
@@ -61,7 +61,7 @@ Use --from to import from another store:
   riak      the only argument is a list of running nodes, HOST[:8087],...
 
 These imports create the buckets that they need. Verify them afterwards with
---dry-run. docs/how-to/moving-in.md describes how each kind of data is converted.`,
+--dry-run. docs/operate/moving-in.md describes how each kind of data is converted.`,
 		Example: `  starling import carts carts.ndjson
   starling export carts | starling import carts-copy
   starling import people people.json.gz --key id

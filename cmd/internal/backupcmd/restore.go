@@ -47,7 +47,7 @@ cluster, are left as they are.
 The backup of an earlier release is converted while it is read. The result lists the
 buckets that this changes, in a dry run too.
 
-If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`,
+If a restore is interrupted, run it again to resume. See docs/operate/backup.md.`,
 		Example: `  starling restore /mnt/backups --dry-run
   starling restore s3://acme/starling --users --yes
   starling restore /mnt/backups --bucket carts=carts-monday --yes

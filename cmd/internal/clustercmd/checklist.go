@@ -18,7 +18,7 @@ type checklistItem struct {
 	findings          []string
 }
 
-// checklist is the production checklist. A test checks that docs/how-to/deploy.md lists the same
+// checklist is the production checklist. A test checks that docs/operate/deploy.md lists the same
 // items.
 var checklist = []checklistItem{
 	{"health", "All members are up, and there is no fault.", (*clusterState).checkHealth, nil},

@@ -67,14 +67,14 @@ func TestChecklist(t *testing.T) {
 }
 
 func TestChecklistMatchesDocsAndFindings(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/how-to/deploy.md")
+	page, err := os.ReadFile("../../../docs/operate/deploy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	for _, p := range checklist {
 		if row := "| " + p.name + " | " + p.requirement + " |"; !strings.Contains(string(page), row) {
-			t.Errorf("docs/how-to/deploy.md lacks %s", row)
+			t.Errorf("docs/operate/deploy.md lacks %s", row)
 		}
 		for _, name := range p.findings {
 			if !slices.ContainsFunc(diagnosis.Kinds, func(k *diagnosis.Kind) bool { return k.Name == name }) {

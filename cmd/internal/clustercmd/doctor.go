@@ -49,7 +49,7 @@ it can differ widely between members that hold the same keys.
 The command also checks that every member's HTTP address is reachable from this
 machine. An unreachable address is only a note, because it may be meant for clients
 in another network. With --production, the command also evaluates the checklist in
-docs/how-to/deploy.md. For that, it needs to reach only one node.
+docs/operate/deploy.md. For that, it needs to reach only one node.
 
 The exit code is 4 if there is any finding other than a note, or if a checklist
 item is not met.`,

@@ -41,7 +41,7 @@ when it is ready. It ignores the settings in STARLING_* environment variables.
 
 The node keeps its data in memory, and exits when its standard input ends. If a test
 starts it with a pipe as standard input, nothing is left behind, even if the test is
-killed. The fixtures for Go, Python and TypeScript do this; see docs/how-to/testing.md.`,
+killed. The fixtures for Go, Python and TypeScript do this; see docs/build/testing.md.`,
 		Example: "  starling test-node",
 		Args:    cli.ExactArgs(),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return runTestNode(cmd.Context(), a) },

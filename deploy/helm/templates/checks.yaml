@@ -17,7 +17,7 @@
   {{- $given = append $given (.name | trimPrefix "STARLING_" | lower) }}
 {{- end }}
 {{- if and .Values.tls.enabled (has "backup_targets" $given) (not (has "backup_key_file" $given)) }}
-  {{- fail "with TLS, backups need config.backup_key_file: see \"Taking backups\" in docs/how-to/kubernetes.md" }}
+  {{- fail "with TLS, backups need config.backup_key_file: see \"Taking backups\" in docs/operate/kubernetes.md" }}
 {{- end }}
 {{- range concat (keys $own) (list "name" "zone" "data_dir" "http" "rpc" "gossip" "redis" "advertise_http" "advertise_rpc" "advertise_gossip" "certs_dir" "bootstrap" "replace" "security") }}
   {{- if hasKey ($.Values.config | default dict) . }}

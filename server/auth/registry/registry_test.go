@@ -210,7 +210,7 @@ func fillWithTokens(r *Registry, size int) *Registry {
 	return r.Merge(tokens, now)
 }
 
-// Tokens count towards the limit only until they expire (docs/how-to/security.md).
+// Tokens count towards the limit only until they expire (docs/operate/security.md).
 func TestExpiredTokensMakeRoom(t *testing.T) {
 	revoked := Key{Token, "0"}
 	full := change(t, fillWithTokens(New(), MaxRecords), 1, func(c *Change) { c.RevokeCredential(revoked) })
@@ -236,7 +236,7 @@ func TestExpiredTokensMakeRoom(t *testing.T) {
 	}
 }
 
-// Sessions count towards their limit only until they expire (docs/how-to/security.md).
+// Sessions count towards their limit only until they expire (docs/operate/security.md).
 func TestExpiredSessionsMakeRoom(t *testing.T) {
 	r := change(t, New(), 1, func(c *Change) { c.SetPassword(admin.FirstAdmin, "hash") })
 	password := r.Password(admin.FirstAdmin)
@@ -255,7 +255,7 @@ func TestExpiredSessionsMakeRoom(t *testing.T) {
 	}
 }
 
-// A user with many tokens cannot fill the registry by signing in (docs/how-to/security.md).
+// A user with many tokens cannot fill the registry by signing in (docs/operate/security.md).
 func TestSessionsLeaveRoomForOthers(t *testing.T) {
 	const tokens = MaxRecords / 4 / maxSessions
 	r := change(t, New(), 1, func(c *Change) {
@@ -282,7 +282,7 @@ func TestSessionsLeaveRoomForOthers(t *testing.T) {
 	change(t, r, 1, func(c *Change) { signIn(c, "bob", -1) })
 }
 
-// No limit applies to the recovery of an admin (docs/how-to/security.md).
+// No limit applies to the recovery of an admin (docs/operate/security.md).
 func TestRecoveryIgnoresLimits(t *testing.T) {
 	base := change(t, New(), 1, func(c *Change) {
 		c.CreateUser("u")

@@ -1,4 +1,4 @@
-// The view that shows runbooks, and the pages that they link to, at #/docs/PATH#ANCHOR.
+// The view that shows the manual and its runbooks at #/docs/PATH#ANCHOR.
 
 import { sendRequest, toProblem } from './api.js';
 import { toText } from './bytes.js';
@@ -9,7 +9,7 @@ const index = 'runbooks/README.md';
 
 // embeddedPage matches the pages in package docs. It also keeps a crafted link from making this view
 // fetch a stored value and present it as documentation.
-const embeddedPage = /^(architecture|glossary|guarantees|(design|how-to|reference|runbooks)\/[\w-]+)\.md$/;
+const embeddedPage = /^([a-z]+\/)?[\w-]+\.md$/;
 
 // show renders the page that the URL segments in path name.
 export async function show(root, path, { signal }) {

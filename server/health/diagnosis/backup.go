@@ -81,7 +81,7 @@ func (ev *evaluation) checkBackupIsPossible() {
 	if len(hindered) > 0 {
 		f.withStep("Set backup_targets on every node to a directory or S3 bucket that exists and that the node "+
 			"can write to, and check the other backup_* settings. A changed setting needs a restart. "+
-			"See docs/how-to/backup.md. Then run:", "starling backup create")
+			"See docs/operate/backup.md. Then run:", "starling backup create")
 	}
 	if unreadable > 0 {
 		f.withStep("Bring back the nodes that are down, or remove those that are permanently lost.", "")

@@ -118,7 +118,7 @@ func (e Expiry) describe(name string) string {
 }
 
 const rotateCA = `Renewing certificates does not help. Replace the CA as described under "Rotating certificates and ` +
-	`secrets" in docs/how-to/security.md.`
+	`secrets" in docs/operate/security.md.`
 
 func (ev *evaluation) reportNodeExpiry(n *node, e Expiry) {
 	if e.Kind == PublicCertificate {

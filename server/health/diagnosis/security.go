@@ -17,7 +17,7 @@ func (ev *evaluation) checkSecurity() {
 			words.List(open), words.ChooseForm(len(open), "requires", "require")).
 			withImpact("Anyone who can reach these ports can read and change all data.").
 			withStep(
-				`To fix this without downtime, see "Enabling TLS on a running cluster" in docs/how-to/security.md.`,
+				`To fix this without downtime, see "Enabling TLS on a running cluster" in docs/operate/security.md.`,
 				"")
 	}
 

@@ -112,7 +112,7 @@ func (api *API) denyAnonymous(c *auth.Caller) *problem.Problem {
 func securityOff() *problem.Problem {
 	return problem.KindPrecondition.New(
 		"Security is disabled on this node, so it has no users, tokens or gossip keys. " +
-			"Create certificates with starling cert, and start the node with --certs-dir; see docs/how-to/security.md.")
+			"Create certificates with starling cert, and start the node with --certs-dir; see docs/operate/security.md.")
 }
 
 // audit records the outcome of a mutating request in the audit log.

@@ -354,7 +354,7 @@
     - {op: delete_prefix, prefix: u/42/}
     - {op: keys, prefix: u/, want: {keys: [u/420]}}
 
-# The source is "Listing keys" in docs/how-to/buckets.md: `after` is the lower bound even in a reverse listing.
+# The source is "Listing keys" in docs/build/keys.md: `after` is the lower bound even in a reverse listing.
 - name: a cursor continues a page in either direction, and cannot widen the range
   mode: lww
   steps:
