@@ -217,7 +217,7 @@ var metricList = []metric{
 	gauge("compactions_running", "Compactions in progress.", func(s sample) float64 {
 		return float64(s.Compact.NumInProgress)
 	}),
-	counter("background_errors_total", "Flushes and compactions that failed.", func(s sample) float64 {
+	counter("background_errors_total", "Failed flushes, compactions and other tasks.", func(s sample) float64 {
 		return load(&s.store.counts.backgroundErrors)
 	}),
 	counter("slow_disk_total", "Disk operations that hung for seconds.", func(s sample) float64 {

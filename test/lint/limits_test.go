@@ -72,6 +72,10 @@ var limitConstants = map[string][]string{
 	"Reply of a script":         {script + "MaxReplyBytes", script + "maxTableDepth"},
 	"Loaded scripts on a node":  {"server/resp maxLoadedBytes"},
 
+	"A transaction's commands for one key": {script + "MaxTime"},
+	"Replies of a transaction":             {script + "MaxReplyBytes"},
+	"Connection without credentials":       {"server/resp maxUnauthBytes", "server/resp authTimeout"},
+
 	"JSON of an item":                          {"store/table MaxJSONBytes"},
 	"Definition of a table":                    {"store/table MaxDefinitionBytes"},
 	"Definitions of all tables":                {"store/bucket maxAllDefinitionsBytes"},
@@ -80,6 +84,7 @@ var limitConstants = map[string][]string{
 
 	"Feeds":                                 {"server maxChangeStreams"},
 	"Members":                               {"ring MaxMembers"},
+	"Members, including removed ones":       {"gossip/state MaxRecords"},
 	"Replicas":                              {"ring MaxReplicas"},
 	"Partitions":                            {"ring MaxPartitions"},
 	"Declared and recently dropped buckets": {"store/bucket MaxRecords"},

@@ -76,7 +76,7 @@ shipped rules and panels work either way. In your own queries, select both kinds
 Failure counters are exposed at 0 before their first increment, so that a short outage has a rate. A
 node exposes 20 series for each peer, and one for each finding about it, until the peer is removed.
 
-The names, labels and help texts are part of the interface. A name includes the metric's unit.
+The names, labels and help texts are part of the interface. A name includes its unit, if it has one.
 [deploy/monitoring](../../deploy/monitoring/README.md) has rules, alerts and dashboards that use
 them; the last column says which.
 
