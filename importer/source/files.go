@@ -18,7 +18,7 @@ import (
 )
 
 // withFile opens a dump, passes it to read, and adds the path to any error. The dump must be a
-// regular file, because it is read twice.
+// regular file, because it is read several times.
 func withFile(path string, read func(*io.SectionReader) error) error {
 	info, err := os.Stat(path)
 	if err != nil {
