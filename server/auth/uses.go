@@ -24,7 +24,7 @@ const (
 
 // Use records when a token or client certificate that expires soon was last presented to this node.
 type Use struct {
-	// Method is [ByToken] or [ByCertificate].
+	// Method is [ByCertificate], or [ByToken] for a bearer token or an access key.
 	Method Method
 	User   string
 	// Credential is the token's ID or the certificate's fingerprint.
@@ -78,7 +78,11 @@ func (l *useLog) add(u Use) {
 // recordUse records that the caller has presented its credential. It includes a credential that was
 // rejected because it has expired, so that health keeps reporting a client that is locked out.
 func (g *Guard) recordUse(c *Caller) {
-	if c.credential == nil || c.Method != ByToken && c.Method != ByCertificate {
+	method := c.Method
+	if method == ByAccessKey {
+		method = ByToken
+	}
+	if c.credential == nil || method != ByToken && method != ByCertificate {
 		return
 	}
 
@@ -89,7 +93,7 @@ func (g *Guard) recordUse(c *Caller) {
 		}
 
 		u := Use{
-			Method:     c.Method,
+			Method:     method,
 			User:       c.User,
 			Credential: c.Credential(),
 			ExpiresMS:  expires.UnixMilli(),
@@ -103,7 +107,7 @@ func (g *Guard) recordUse(c *Caller) {
 		g.uses.add(u)
 	}
 	switch {
-	case c.Method == ByToken:
+	case method == ByToken:
 		record(nil, time.UnixMilli(c.credential.SetMS), c.Expires())
 	case c.User == "":
 		// The certificate is invalid, so trust only what was recorded while it was valid.

@@ -47,6 +47,21 @@ func TestTokenUses(t *testing.T) {
 	})
 }
 
+func TestAccessKeyUses(t *testing.T) {
+	guarded(t, func(t *testing.T, f *fixture) {
+		_, key := NewAccessKey(day)
+		f.change(func(c *registry.Change) { c.AddToken("alice", key, "") })
+
+		_ = f.IdentifySigned(&Caller{}, key.ID, func(string) bool { return false })
+		f.wantUses("after a wrong signature")
+
+		if err := f.IdentifySigned(&Caller{}, key.ID, func(string) bool { return true }); err != nil {
+			t.Fatal(err)
+		}
+		f.wantUses("after a signed request", ByToken)
+	})
+}
+
 func TestCertificateUses(t *testing.T) {
 	guarded(t, func(t *testing.T, f *fixture) {
 		cert := f.certificate("alice")

@@ -187,7 +187,8 @@ func (ev *evaluation) reportUserExpiry(all []Expiry) {
 	case e.CA != "":
 		f.withStep(rotateCA, "")
 	case e.Kind == Token:
-		f.withStep("Create a new token and give it to the client.", "starling token create "+words.ShellQuote(e.User)).
+		f.withStep("Create a new token, with --access-key for an AWS SDK, and give it to the client.",
+			"starling token create "+words.ShellQuote(e.User)).
 			withStep("Then revoke the old token, which clears this finding.", "starling token revoke "+e.ID)
 	default:
 		f.withStep("Renew the certificate on the machine that holds the CA, and give it to the client.",

@@ -443,7 +443,7 @@ func (ev *evaluation) checkProcess(n *node, r *Report) {
 
 	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < minVisible {
 		ev.addFinding(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
-			withImpact("That request failed with status 500. The node is still serving.").
+			withImpact("That request failed. The node is still serving.").
 			withStep("This is a bug. Please report it with the stack trace from the log and the archive created by:",
 				"starling diag")
 	}
@@ -463,8 +463,8 @@ func (ev *evaluation) checkClock(n *node, r *Report) {
 		f = ev.addFinding(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, offset)
 	}
 
-	f.withImpact(
-		"Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
+	f.withImpact("The cluster uses the time of the majority of its clocks. "+
+		"If no majority agrees, requests that depend on the time can fail.").
 		withStep("Synchronize the machine's clock with NTP or chrony. To check, run this on the machine:",
 			"timedatectl")
 }
