@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -135,4 +136,27 @@ func TestBackupCommands(t *testing.T) {
 	}
 
 	clitest.Golden(t, "backup.txt", transcript.String())
+}
+
+func TestTimeoutCancelsAJobThatIsStuck(t *testing.T) {
+	job := admin.BackupJob{ID: "J1", Node: "n1", State: admin.JobRunning, Error: "n2 is down"}
+	var isCanceled atomic.Bool
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var doc any = job
+		switch {
+		case r.URL.Path == "/v1/cluster":
+			doc = admin.Cluster{}
+		case r.Method == http.MethodGet:
+			doc = admin.BackupJobs{Jobs: []admin.BackupJob{job}}
+		case r.Method == http.MethodDelete:
+			isCanceled.Store(true)
+		}
+		_ = json.NewEncoder(w).Encode(doc)
+	}))
+	defer node.Close()
+
+	got := newCLI(t, node.URL).run("backup", "verify", "/b", "--timeout", "2s")
+	if !strings.Contains(got.err, "longer than --timeout: n2 is down") || !isCanceled.Load() {
+		t.Errorf("got %+v, and canceled is %v", got, isCanceled.Load())
+	}
 }

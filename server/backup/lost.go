@@ -1,10 +1,12 @@
 package backup
 
 // This file tells keys that a fault has lost from keys that were deleted and purged. Neither has a
-// row, but a default restore must bring back only the lost ones.
+// row, but a default restore must bring back only the lost ones, and can do so only after their
+// loss has been accepted.
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -12,6 +14,7 @@ import (
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -60,13 +63,54 @@ func (r *restoreRun) lossCheck(v *inventory) func(object.Ref) bool {
 
 	return func(ref object.Ref) bool {
 		for _, h := range v.members {
-			if slices.Contains(h.LostPartitions, ref.Partition) || slices.Contains(h.LostKeys, ref) {
+			if h.mayHaveLost(ref) {
 				return true
 			}
 		}
 		return isRolledBack || isBeforeAnyPurge || v.view.MayHaveLostWrites(int(ref.Partition)) ||
 			slices.ContainsFunc(accepted, func(l state.AcceptedLoss) bool { return l.Covers(ref) })
 	}
+}
+
+func (h holdings) mayHaveLost(ref object.Ref) bool {
+	return slices.Contains(h.LostPartitions, ref.Partition) || slices.Contains(h.LostKeys, ref)
+}
+
+// awaitsAcceptLoss reports whether the owners refuse all writes of a key until its loss is
+// accepted. stored is the merge of the key's replicas.
+func (i *inventory) awaitsAcceptLoss(ref object.Ref, mode datatype.Mode, stored object.Object) bool {
+	pl := i.view.Placement(int(ref.Partition))
+	if mode.Type().NeedsConsensus() {
+		canVote := func(id ring.NodeID) bool { return !slices.Contains(i.members[id].LostKeys, ref) }
+		if q := i.view.ConsensusQuorum(pl); q.InDoubt || !q.Progress(canVote, 0).IsMet() {
+			return true
+		}
+	}
+
+	return stored.Absent() && slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool {
+		h := i.members[id]
+		return slices.Contains(h.Sealed, ref.Partition) && h.mayHaveLost(ref)
+	})
+}
+
+// noteBlockedKeys counts and names the keys that await accept-loss.
+func (r *restoreRun) noteBlockedKeys(keys []savedKey, outcomes []outcome) {
+	for i, k := range keys {
+		if outcomes[i] == blocked && r.blockedKeys.Add(1) <= maxNamedLosses {
+			r.addNote("The key %.200q of bucket %s is in doubt, and cannot be written.", k.key, k.dest.Name)
+		}
+	}
+}
+
+// blockedError returns an error if any key awaits accept-loss.
+func (r *restoreRun) blockedError() error {
+	n := r.blockedKeys.Load()
+	if n == 0 {
+		return nil
+	}
+
+	return fmt.Errorf(`the cluster refuses writes to %s in doubt: follow the steps of "starling doctor" up to `+
+		`"starling cluster accept-loss", and then run the restore again`, words.Count(n, "key"))
 }
 
 // noteLostKeys names the keys that were restored only because the cluster may have lost them.

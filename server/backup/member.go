@@ -54,6 +54,9 @@ func (s *Service) handleInventory(ctx context.Context, q inventoryRequest) (h ho
 		if pl := v.Placement(int(p)); s.mayHaveKeys(rows, pl) && (q.Snapshot != 0 || s.hasPartition(pl)) {
 			h.Rows = append(h.Rows, p)
 		}
+		if s.opts.Replica.LostKeys().IsSealed(p) {
+			h.Sealed = append(h.Sealed, p)
+		}
 	}
 
 	h.LostKeys, h.LostPartitions = s.lostKeys()

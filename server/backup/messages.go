@@ -81,6 +81,9 @@ type holdings struct {
 	// partitions in which it may have lost other keys.
 	LostKeys       []object.Ref
 	LostPartitions []uint32
+	// Sealed lists the partitions in which the member refuses to write its lost keys; see
+	// [store.LostKeys.IsSealed]. The previous release leaves it empty.
+	Sealed []uint32
 }
 
 // keysRequest requests the keys of the Merkle leaves, starting at FirstLeaf, whose sums differ from
@@ -180,6 +183,7 @@ func codeHoldings(c *codec.Codec, h *holdings) {
 	codec.Packed(c, 2, &h.Rows, ring.MaxPartitions)
 	codec.List(c, 3, &h.LostKeys, batchKeys, (*codec.Codec).Ref)
 	codec.Packed(c, 4, &h.LostPartitions, ring.MaxPartitions)
+	codec.Packed(c, 5, &h.Sealed, ring.MaxPartitions)
 }
 
 func codeKeysRequest(c *codec.Codec, q *keysRequest) {

@@ -26,6 +26,7 @@ func messages() []rpctest.Message {
 				Rows:           []uint32{0, 2},
 				LostKeys:       []object.Ref{ref},
 				LostPartitions: []uint32{3},
+				Sealed:         []uint32{3},
 			},
 			inventoryMethod.Reply,
 		),

@@ -29,8 +29,8 @@ type restoreRun struct {
 	destinations map[string]*destination
 	// used is true for undeclared buckets that hold keys. The restore treats them as declared.
 	used map[string]bool
-	// overflows counts the keys with the outcome overflowed.
-	overflows atomic.Int64
+	// overflows and blockedKeys count the keys with the outcomes overflowed and blocked.
+	overflows, blockedKeys atomic.Int64
 	// lostKeysRestored counts the keys that were restored only because they may have been lost.
 	lostKeysRestored atomic.Int64
 
@@ -87,7 +87,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 
 	// The users come last, so that the applications find their data when their tokens start to
 	// work. They are restored even if some keys are not.
-	defer func() { err = errors.Join(err, r.failedBucketsError(), r.restoreUsers(ctx)) }()
+	defer func() { err = errors.Join(err, r.blockedError(), r.failedBucketsError(), r.restoreUsers(ctx)) }()
 	defer j.update(func(s *admin.BackupJob) { s.Failed = s.Unrestored() })
 	defer r.noteMissed("Anti-entropy will bring them up to date.")
 	defer func() { err = errors.Join(err, r.endIdempotencyKeys(ctx)) }()

@@ -70,6 +70,7 @@ const (
 	kept
 	skippedDeleted
 	overflowed // The key keeps its value, and counts as failed.
+	blocked    // The key awaits accept-loss, and counts as failed.
 	merged
 	restored
 	deleted
@@ -160,6 +161,7 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 		r.countInDoubt(keys[:n], outcomes)
 		r.noteLostKeys(keys[:n], outcomes)
 		r.noteOverflows(keys[:n], outcomes)
+		r.noteBlockedKeys(keys[:n], outcomes)
 		if err := r.limiter.waitForKeys(ctx, cost); err != nil {
 			return err
 		}
@@ -252,6 +254,13 @@ func (r *restoreRun) restoreBatch(
 	for i, stored := range present.objects {
 		if isBlank(keys[i].dest.Properties.Mode, stored) && !keys[i].dest.restorer.Origin.IsForeign() {
 			keys[i].mayBeLost = mayBeLost(refs[i])
+		}
+		if mode := keys[i].dest.Properties.Mode; v.awaitsAcceptLoss(refs[i], mode, stored) {
+			want := datatype.Read(mode, keys[i].object, r.restorer.NowMS)
+			if r.decide(keys[i], want, datatype.Read(mode, stored, r.restorer.NowMS), true) != ignored {
+				outcomes[i] = max(outcomes[i], blocked)
+			}
+			continue
 		}
 		if keys[i].dest.Properties.Mode == datatype.Linearizable && !r.request.DryRun {
 			registers = append(registers, i)

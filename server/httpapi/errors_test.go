@@ -175,11 +175,11 @@ func TestErrors(t *testing.T) {
 		{"lost key, and an owner that has not finished its repair", quorum(func(q *route.QuorumError) {
 			q.Received, q.MaybeApplied, q.Causes = 0, false, q.Causes[1:]
 			q.Causes[0].Err = store.ErrSealed
-		}), 503, 503, "in-doubt", false, false, true, []string{"accept-loss"}},
+		}), 503, 503, "in-doubt", false, false, false, []string{"accept-loss"}},
 		{"lost key, and an owner that does not respond", quorum(func(q *route.QuorumError) {
 			q.Received, q.Timeout = 0, true
 			q.Causes[1].Err = store.ErrSealed
-		}), 503, 503, "in-doubt", false, true, true, []string{"accept-loss", "n3: peer unreachable"}},
+		}), 503, 503, "in-doubt", false, true, false, []string{"accept-loss", "n3: peer unreachable"}},
 		{
 			"lost key that another owner can read",
 			quorum(func(q *route.QuorumError) { q.Causes[1].Err = store.ErrSealed }),

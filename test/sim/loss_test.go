@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"starling/client/admin"
+	"starling/internal/skiptest"
 )
 
 // Two owners have a write. One of them loses its log, and the other its whole disk.
@@ -103,8 +105,10 @@ func (c *Cluster) wantInDoubt(i int, path string) {
 		{"DELETE", "", ""},
 	} {
 		a := c.request(i, r.method, path+r.query, r.body)
-		if !bytes.Contains(a.Body, []byte("/problems/in-doubt")) || a.IsInDoubt() {
-			c.t.Errorf("%s%s at n%d: %d %s, want in-doubt", r.method, r.query, i, a.Status, a.Body)
+		if !bytes.Contains(a.Body, []byte("/problems/in-doubt")) || a.IsInDoubt() ||
+			!bytes.Contains(a.Body, []byte(`"retryable":false`)) {
+			c.t.Errorf("%s%s at n%d: %d %s, want in-doubt, which is not retryable",
+				r.method, r.query, i, a.Status, a.Body)
 		}
 	}
 }
@@ -445,4 +449,46 @@ func TestListKeepsExpiredKeysWithoutClockMajority(t *testing.T) {
 		}
 		c.awaitStatus(200, 1, "GET", fixtureKeyPath+strict, "")
 	})
+}
+
+// A restore cannot write a lost key before accept-loss. It must say so, also in a dry run, and must
+// restore the other keys.
+func TestRestoreSkipsALostKeyUntilTheLossIsAccepted(t *testing.T) {
+	for _, mode := range []string{"map", "linearizable"} {
+		t.Run(mode, func(t *testing.T) {
+			skiptest.Slow(t)
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				settings := []string{fewPartitions, "STARLING_BACKUP_TARGETS=" + dir}
+				s, stop := newSite(t, Options{Seed: 1, Nodes: 3, Settings: settings})
+				defer stop()
+
+				const lost, dropped = "/v1/buckets/b/keys/lost", "/v1/buckets/c/keys/k"
+				owners := []int{1, 2, 3}
+				s.declare("b", `{"conflicts":"`+mode+`"}`)
+				s.awaitStatus(200, 1, "PATCH", lost, `{"f":"saved"}`)
+				s.awaitStatus(204, 1, "PUT", dropped, "saved")
+				s.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate})
+				s.awaitStatus(204, 1, "DELETE", "/v1/buckets/c?confirm=c", "")
+				s.destroyLatestEdit(lost, owners)
+				s.awaitLostKey(lost, owners)
+
+				restore := admin.BackupRequest{Kind: admin.JobRestore, Undelete: true}
+				for _, restore.DryRun = range []bool{true, false} {
+					job := s.runBackupJob(dir, restore)
+					if job.Keys != 1 || job.Failed != 1 || !strings.Contains(job.Error, "accept-loss") ||
+						!strings.Contains(fmt.Sprint(job.Notes), `"lost" of bucket b is in doubt`) {
+						t.Errorf("the restore ended as %+v", job)
+					}
+				}
+				s.awaitStatus(200, 1, "GET", dropped, "")
+
+				s.awaitStatus(200, 1, "POST", "/v1/cluster/accept-loss", "")
+				if job := s.runBackupJob(dir, restore); job.State != admin.JobDone {
+					t.Errorf("after accept-loss, the restore ended as %+v", job)
+				}
+				s.awaitStatus(200, 1, "GET", lost, "")
+			})
+		})
+	}
 }

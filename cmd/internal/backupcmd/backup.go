@@ -426,9 +426,19 @@ func runJob(ctx context.Context, a *cli.App, target string, r admin.BackupReques
 		return err
 	}
 
+	waiting, stopWaiting := context.WithCancelCause(interruptible)
+	defer stopWaiting(nil)
+
 	bar := a.NewProgressBar()
-	last, began := *started, time.Now()
-	job, err := c.AwaitBackupJob(interruptible, last, func(j admin.BackupJob) {
+	last, began, lastProgress := *started, time.Now(), time.Now()
+	job, err := c.AwaitBackupJob(waiting, last, func(j admin.BackupJob) {
+		// A job may take hours, so --timeout limits only the time for which it is stuck.
+		if j.Error == "" || j.Done != last.Done {
+			lastProgress = time.Now()
+		} else if a.Timeout > 0 && time.Since(lastProgress) > a.Timeout {
+			stopWaiting(errStuck)
+		}
+
 		if j.ID != last.ID {
 			bar.Clear()
 			a.Note("The job was interrupted on %s and has resumed on %s.", last.Node, j.Node)
@@ -442,14 +452,22 @@ func runJob(ctx context.Context, a *cli.App, target string, r admin.BackupReques
 	})
 
 	bar.Clear()
-	if errors.Is(err, cli.ErrSignal) {
-		if _, err := c.CancelBackupJob(ctx, job.ID); err != nil {
-			return fmt.Errorf("job %s may still be running: %w", job.ID, err)
-		}
-		return errors.New("job canceled; run the same command again to resume it")
+	if !errors.Is(err, cli.ErrSignal) && !errors.Is(err, errStuck) {
+		return errors.Join(printJob(a, job), err)
 	}
-	return errors.Join(printJob(a, job), err)
+
+	if _, err := c.CancelBackupJob(ctx, job.ID); err != nil {
+		return fmt.Errorf("job %s may still be running: %w", job.ID, err)
+	}
+
+	canceled := errors.New("job canceled; run the same command again to resume it")
+	if errors.Is(err, errStuck) {
+		return errors.Join(fmt.Errorf("%w: %s", err, last.Error), canceled)
+	}
+	return canceled
 }
+
+var errStuck = errors.New("the job has waited for longer than --timeout")
 
 func jobProgressLine(j admin.BackupJob, elapsed time.Duration) string {
 	keys := j.TotalKeys - j.Unrestored() // includes the keys that a restore did not have to write

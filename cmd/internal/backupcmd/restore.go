@@ -38,7 +38,8 @@ user. No other key is written or deleted, even with --rewind.
 
 A bucket that cannot be restored keeps its data. The command restores the other
 buckets, names the failed bucket with a remedy, and fails. It also restores what it
-can and fails if the latest backup is damaged, or has keys in doubt.
+can and fails if the latest backup is damaged or has keys in doubt, or if a key of
+this cluster is in doubt until "starling cluster accept-loss".
 
 --users adds the backup's users after its keys. Their tokens and passwords work
 again if the backup is encrypted. Users that exist, or were removed from this
@@ -47,7 +48,10 @@ cluster, are left as they are.
 The backup of an earlier release is converted while it is read. The result lists the
 buckets that this changes, in a dry run too.
 
-If a restore is interrupted, run it again to resume. See docs/operate/backup.md.`,
+The restore waits up to five minutes for a member or the target to return, or less
+with --timeout. If it is interrupted, run it again to resume.
+
+See docs/operate/backup.md.`,
 		Example: `  starling restore /mnt/backups --dry-run
   starling restore s3://acme/starling --users --yes
   starling restore /mnt/backups --bucket carts=carts-monday --yes

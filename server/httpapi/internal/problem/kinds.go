@@ -96,10 +96,11 @@ var (
 	KindFeedUnavailable = &Kind{503, "feed-unavailable", "The node cannot serve the change feed", true}
 	KindIndexNotReady   = &Kind{503, "index-not-ready", "The index is still being built", true}
 	KindStreams         = &Kind{503, "too-many-streams", "Too many change feeds are open", true}
-	KindInDoubt         = &Kind{503, "in-doubt", "The latest write may have been lost", true}
 	KindContended       = &Kind{503, "contended", "Too many concurrent requests for the key", true}
 	KindLinkUnavailable = &Kind{503, "link-unavailable", "A site of the link is unavailable", true}
 	KindWaiters         = &Kind{503, "too-many-waiters", "Too many requests are waiting", true}
 	KindDeadline        = &Kind{504, "deadline-exceeded", "The request timed out", true}
 	KindDiskFull        = &Kind{507, "disk-full", "A disk is full", true}
+	// KindInDoubt is not retryable, because the key stays in doubt until an operator acts.
+	KindInDoubt = &Kind{503, "in-doubt", "The latest write may have been lost", false}
 )
