@@ -55,6 +55,8 @@ type TopRow struct {
 	Errors   uint64 `json:"errors" schema:"format: int64"`
 	// Slow is the number of Requests that are still waiting for a slow client.
 	Slow uint64 `json:"slow" schema:"format: int64"`
+	// OverQuota is the number of Writes that a bucket's quota has refused. They are not Errors.
+	OverQuota uint64 `json:"over_quota,omitempty" schema:"format: int64"`
 	// BytesIn and BytesOut are the sizes of the requests and the responses, without headers.
 	BytesIn  uint64 `json:"bytes_in" schema:"format: int64"`
 	BytesOut uint64 `json:"bytes_out" schema:"format: int64"`

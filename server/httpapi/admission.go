@@ -105,12 +105,16 @@ func (s *Server) CountRejection(err error) {
 	s.metrics.CountRejection(metrics.LimitOf(err))
 }
 
+// CountPanic records that a handler of another protocol has panicked.
+func (s *Server) CountPanic() { s.metrics.CountPanic() }
+
 // reject responds with p.
 func (q *keyRequest) reject(p *problem.Problem) {
 	if q.op.IsWrite() {
 		markDirect(q, q.r)
 	}
 
+	q.rejection = p
 	q.PrepareRejection()
 	wire.WriteProblem(q, p)
 }

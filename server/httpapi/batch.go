@@ -25,6 +25,7 @@ import (
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -828,6 +829,7 @@ func (b *batch) recordOperation(o *batchOp, status int, elapsed time.Duration) {
 		PartitionKey: ring.PartitionPrefix(o.key, q.bucket.PartitionDelimiter),
 		Write:        o.op.IsWrite(),
 		Failed:       isFailure,
+		OverQuota:    errors.Is(o.result.Err, store.ErrOverQuota),
 		BytesIn:      o.bytesIn,
 		BytesOut:     o.bytesOut,
 		Duration:     elapsed,

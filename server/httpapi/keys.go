@@ -91,6 +91,8 @@ type keyRequest struct {
 	sending time.Duration
 	// isAuthorized is true once the caller is known to have rights on the bucket and key.
 	isAuthorized bool
+	// rejection is the problem that was sent in response, if any.
+	rejection *problem.Problem
 
 	// While the request's work is running, [await] calls flush whenever flushDue delivers a value.
 	flushDue <-chan time.Time
@@ -506,8 +508,11 @@ func (s *Server) recordUsage(q *keyRequest) {
 		Write:        q.isWrite,
 		Admitted:     q.Ticket.Kind(),
 		Failed:       q.Status >= http.StatusInternalServerError,
+		OverQuota:    isOverQuota(q.rejection),
 		BytesIn:      q.BytesIn,
 		BytesOut:     q.bytesOut,
 		Duration:     elapsed - q.sending, // A slow reader puts no load on the cluster.
 	}, []byte(key))
 }
+
+func isOverQuota(p *problem.Problem) bool { return p != nil && p.Kind == problem.KindOverQuota }

@@ -6420,6 +6420,7 @@ components:
         writes: {type: integer, format: int64, description: '`requests` counts each operation of a batch and each key of a Redis command. It includes `writes` and `errors`, which are server errors and rejections because of overload.'}
         errors: {type: integer, format: int64, description: '`requests` counts each operation of a batch and each key of a Redis command. It includes `writes` and `errors`, which are server errors and rejections because of overload.'}
         slow: {type: integer, format: int64, description: '`slow` is the number of `requests` that are still waiting for a slow client.'}
+        over_quota: {type: integer, format: int64, description: '`over_quota` is the number of `writes` that a bucket''s quota has refused. They are not `errors`.'}
         bytes_in: {type: integer, format: int64, description: '`bytes_in` and `bytes_out` are the sizes of the requests and the responses, without headers.'}
         bytes_out: {type: integer, format: int64, description: '`bytes_in` and `bytes_out` are the sizes of the requests and the responses, without headers.'}
         p50_ms: {type: number, description: '`p50_ms` and `p99_ms` are percentiles of the latency, in milliseconds.'}

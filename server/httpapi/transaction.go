@@ -455,6 +455,7 @@ func (t *transaction) recordUsage(p *problem.Problem) {
 			PartitionKey: ring.PartitionPrefix(o.key, b.PartitionDelimiter),
 			Write:        o.writes(),
 			Failed:       p != nil && p.Kind.Status >= http.StatusInternalServerError,
+			OverQuota:    isOverQuota(p),
 			BytesIn:      o.bytesIn,
 			BytesOut:     o.bytesOut,
 			Duration:     t.q.elapsed(),

@@ -147,6 +147,7 @@ func (c *conn) serve(accepting context.Context) {
 }
 
 func (c *conn) reportPanic(v any) {
+	c.opts.Traffic.CountPanic()
 	c.opts.Logger.Error("panic while serving a Redis connection",
 		"panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 }

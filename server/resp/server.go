@@ -69,6 +69,8 @@ type Traffic interface {
 	Count(...traffic.Request)
 	// CountRejection records a command that was rejected with an error of package admit.
 	CountRejection(error)
+	// CountPanic records that a command has panicked.
+	CountPanic()
 }
 
 // Options configures a [Server]. The interfaces, Admission, Guard, OtherMembers and Databases must

@@ -90,6 +90,9 @@ func TestPanicDoesNotEndTheProcess(t *testing.T) {
 			DEL panic panic => -UNCERTAIN…
 			GET panic => closed`)
 		w.dial().talk("PING => +PONG")
+		if n := w.panics.Load(); n < 3 {
+			t.Errorf("%d panics were counted, want at least one for each of three commands", n)
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 // usageOf describes a command that has returned err. The caller adds the tenant and the sizes.
 func (cmd *command) usageOf(err error, elapsed time.Duration) top.Request {
 	usage := top.Request{Write: cmd.isWrite(), Failed: outcomeOf(err) >= unavailable, Duration: elapsed}
+	usage.OverQuota = errors.Is(err, errOverQuota) || errors.Is(err, errTooMuchBookkeeping)
 	if cmd.class() == classList {
 		usage.Admitted = admit.Listing
 	}

@@ -50,6 +50,7 @@ type world struct {
 	isLowOnMemory atomic.Bool
 	stoodStill    atomic.Bool
 	largestBatch  atomic.Int64
+	panics        atomic.Int64
 	beforePut     func()
 
 	mu      sync.Mutex
@@ -135,6 +136,7 @@ func (w *world) Map() state.Map {
 func (w *world) View() *ring.View         { return w.view }
 func (w *world) Count(...traffic.Request) {}
 func (w *world) CountRejection(error)     {}
+func (w *world) CountPanic()              { w.panics.Add(1) }
 func (w *world) Addr() net.Addr           { return nil }
 func (w *world) Close() error             { close(w.dialled); return nil }
 

@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -72,12 +71,6 @@ func (c *cluster) sendBurst(d driver, kind kindOfCall) {
 		})
 	}
 	calls.Wait()
-}
-
-func getDocument[T any](c *cluster, path string) (doc T) {
-	c.t.Helper()
-	noError(c.t, json.Unmarshal(c.do(http.StatusOK, "GET", 1, path, "").body, &doc))
-	return doc
 }
 
 func (c *cluster) declareTrafficBuckets() {

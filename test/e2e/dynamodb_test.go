@@ -356,6 +356,7 @@ func TestOtherInterfacesKeepATableValid(t *testing.T) {
 			return err != nil
 		})
 		wantAWSError(t, err, "QuotaExceededException", "")
+		c.awaitOverQuota(1)
 
 		c.do(204, "PUT", 1, "/v1/buckets/carts/keys/ada", "apples")
 		wantAWSError(t, c.ordersTable(1, "carts").create(), "ResourceInUseException", "has keys")

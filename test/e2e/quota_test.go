@@ -23,6 +23,12 @@ var kilobyte = strings.Repeat("x", 1000)
 
 func keyPath(bucket string, key any) string { return fmt.Sprint("/v1/buckets/", bucket, "/keys/", key) }
 
+func getDocument[T any](c *cluster, path string) (doc T) {
+	c.t.Helper()
+	noError(c.t, json.Unmarshal(c.do(http.StatusOK, "GET", 1, path, "").body, &doc))
+	return doc
+}
+
 // bucketAt returns the document of a bucket at node i.
 func (c *cluster) bucketAt(i int, bucket, query string) (b client.Bucket) {
 	c.t.Helper()
@@ -45,6 +51,20 @@ func (c *cluster) awaitUse(bucket string, isWanted func(used int64) bool, nodes 
 			return nil
 		})
 	}
+}
+
+// overQuota returns the number of writes that top shows as refused by a quota.
+func (c *cluster) overQuota() int { return int(getDocument[admin.Top](c, "/v1/top").Total.OverQuota) }
+
+// awaitOverQuota waits until top shows n refused writes. A response can precede its record.
+func (c *cluster) awaitOverQuota(n int) {
+	c.t.Helper()
+	waittest.NoError(c.t, "top to count the refused writes", func() error {
+		if got := c.overQuota(); got != n {
+			return fmt.Errorf("top shows %d refused writes, want %d", got, n)
+		}
+		return nil
+	})
 }
 
 // awaitExactUse waits until the use and the bookkeeping add up to the result of an exact count at
@@ -244,6 +264,7 @@ func TestQuotaOnTheRedisPort(t *testing.T) {
 					accepted = append(accepted, "EVAL return(redis.call('PEXPIRE',KEYS[1],9000)) 1 lock")
 				}
 
+				before := c.overQuota()
 				for i := 1; i <= c.n; i++ {
 					conn := c.dialRedis(i)
 					for _, command := range rejected {
@@ -257,6 +278,7 @@ func TestQuotaOnTheRedisPort(t *testing.T) {
 				for n, command := range accepted {
 					c.redis(1+n%c.n, strings.Fields(command)...)
 				}
+				c.awaitOverQuota(before + c.n*len(rejected))
 			})
 		})
 	}
@@ -268,6 +290,8 @@ func TestQuotaInABatch(t *testing.T) {
 		c.do(204, "PUT", 1, keyPath("b", "old"), "value")
 		c.exceedQuota("b")
 
+		before := c.overQuota()
+		c.do(422, "PUT", 1, keyPath("b", "new"), "v")
 		for i := 1; i <= c.n; i++ {
 			a := c.do(200, "POST", i, "/v1/buckets/b/batch",
 				`{"operations":[{"op":"put","key":"new","value":"v"},{"op":"put","key":"old","value":"v"}]}`,
@@ -279,6 +303,7 @@ func TestQuotaInABatch(t *testing.T) {
 				t.Errorf("the batch at n%d returns %s", i, a.body)
 			}
 		}
+		c.awaitOverQuota(before + 1 + c.n)
 	})
 }
 

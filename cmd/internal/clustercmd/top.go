@@ -23,7 +23,7 @@ import (
 const (
 	topInterval = 2 * time.Second
 	// topFrameLines is the number of lines on a terminal that are not available for rows.
-	topFrameLines = 11
+	topFrameLines = 12
 	// topSectionLines is the number of lines that the partition keys add to topFrameLines.
 	topSectionLines = 3
 	// topNameWidth is the most room that is made for names by omitting columns.
@@ -45,6 +45,8 @@ last minute:
   ERRORS    server errors, and requests that an overloaded node rejected
   IN, OUT   the bytes received and sent, without headers
   P50, P99  percentiles of the latency, including the wait for admission
+
+A line above the tables names the buckets whose quota has refused writes.
 
 Buckets and users are ordered by load, and keys by requests. Among many names the
 figures may be slightly too low, and only the keys that stand out are listed.
@@ -140,7 +142,12 @@ func renderTop(doc *admin.Top, width int, useColor bool) []byte {
 		fmt.Fprintf(&out, "Requests to %s are not included: no response.\n", cli.Printable(words.List(doc.Missing)))
 	}
 	if doc.Total.Slow > 0 {
-		fmt.Fprintf(&out, "Slow clients hold %s%s.\n", words.Count(doc.Total.Slow, "request"), formatHolders(doc.Users))
+		fmt.Fprintf(&out, "Slow clients hold %s%s.\n", words.Count(doc.Total.Slow, "request"),
+			formatShares(doc.Users, func(r admin.TopRow) (uint64, string) { return r.Slow, "of " + formatTopUser(r) }))
+	}
+	if doc.Total.OverQuota > 0 {
+		fmt.Fprintf(&out, "Quotas refused %s%s.\n", words.Count(doc.Total.OverQuota, "write"),
+			formatShares(doc.Buckets, func(r admin.TopRow) (uint64, string) { return r.OverQuota, "to " + r.Bucket }))
 	}
 	if doc.Total.Requests == 0 {
 		return out.Bytes()
@@ -227,19 +234,19 @@ func formatTopLatency(ms float64) string {
 
 func formatTopUser(r admin.TopRow) string { return cmp.Or(r.User, "(anonymous)") }
 
-// formatHolders names the users who have slow requests, as in ": 3 of ada and 1 of bob".
-func formatHolders(users []admin.TopRow) string {
-	var holders []string
-	for _, r := range users {
-		if r.Slow > 0 {
-			holders = append(holders, fmt.Sprintf("%d of %s", r.Slow, formatTopUser(r)))
+// formatShares lists the rows that have a share of a total, as in ": 3 of ada and 1 of bob".
+func formatShares(rows []admin.TopRow, shareOf func(admin.TopRow) (n uint64, label string)) string {
+	var shares []string
+	for _, r := range rows {
+		if n, label := shareOf(r); n > 0 {
+			shares = append(shares, fmt.Sprint(n, " ", label))
 		}
 	}
 
-	if len(holders) == 0 {
+	if len(shares) == 0 {
 		return ""
 	}
-	return ": " + cli.Printable(words.List(holders))
+	return ": " + cli.Printable(words.List(shares))
 }
 
 func formatTopBucket(r admin.TopRow) string {

@@ -35,3 +35,15 @@ func TestTopFitsTheTerminal(t *testing.T) {
 		}
 	}
 }
+
+func TestTopNamesTheBucketsWhoseQuotaRefusesWrites(t *testing.T) {
+	doc := &admin.Top{
+		Total:   admin.TopRow{Requests: 9, OverQuota: 4},
+		Buckets: []admin.TopRow{{Bucket: "logs", OverQuota: 3}, {Bucket: "carts"}, {Bucket: "events", OverQuota: 1}},
+	}
+
+	const want = "Quotas refused 4 writes: 3 to logs and 1 to events.\n"
+	if text := string(renderTop(doc, 80, false)); !strings.Contains(text, want) {
+		t.Errorf("the output lacks %q:\n%s", want, text)
+	}
+}

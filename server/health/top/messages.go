@@ -42,6 +42,7 @@ func codeStats(c *codec.Codec, s *Stats) {
 	codec.Number(c, 3, &s.BytesOut, math.MaxUint64)
 	codec.Number(c, 4, &s.Load, math.MaxUint64)
 	codec.Number(c, 5, &s.Slow, math.MaxUint64)
+	codec.Number(c, 6, &s.OverQuota, math.MaxUint64)
 
 	if c.Reading() && copy(s.Counts[:], counts) != len(s.Counts) {
 		c.FailMessage("%d counts, want %d", len(counts), len(s.Counts))

@@ -85,7 +85,9 @@ type Request struct {
 	// for listings and queries, which cost more than other reads.
 	Admitted admit.Kind
 	// Failed is true after a server error, which includes a rejection by an overloaded node.
-	Failed            bool
+	Failed bool
+	// OverQuota is true if the quota of a bucket has refused the request.
+	OverQuota         bool
 	BytesIn, BytesOut int
 	// Duration includes the time in the admission queue.
 	Duration time.Duration
@@ -113,6 +115,9 @@ func (s *Stats) record(q *Request, latencyIndex int, load uint64) {
 	}
 	if q.Failed {
 		s.Counts[traffic.Failed]++
+	}
+	if q.OverQuota && q.Write { // The reads of a refused transaction do not count.
+		s.OverQuota++
 	}
 
 	s.Counts[latencyIndex]++

@@ -22,6 +22,8 @@ type Stats struct {
 	Load uint64
 	// Slow counts the requests that are still waiting for a slow client.
 	Slow uint64
+	// OverQuota counts the writes that a bucket's quota has refused.
+	OverQuota uint64
 }
 
 func (s *Stats) merge(o *Stats) {
@@ -30,6 +32,7 @@ func (s *Stats) merge(o *Stats) {
 	s.BytesOut += o.BytesOut
 	s.Load += o.Load
 	s.Slow += o.Slow
+	s.OverQuota += o.OverQuota
 }
 
 // Row holds the statistics of a bucket, a user, a key or a partition key. The last two are named

@@ -229,7 +229,7 @@ func TestMetricsCoverALimitedNumberOfDeclaredBuckets(t *testing.T) {
 }
 
 func messages() []rpctest.Message {
-	stats := Stats{BytesIn: 1, BytesOut: 2, Load: 3, Slow: 4}
+	stats := Stats{BytesIn: 1, BytesOut: 2, Load: 3, Slow: 4, OverQuota: 5}
 	for i := range len(traffic.Counts{}) {
 		stats.Counts[i] = uint64(i + 1)
 	}

@@ -75,6 +75,7 @@ func topRow(s *top.Stats, totalLoad uint64) admin.TopRow {
 		Writes:      s.Counts[traffic.Writes],
 		Errors:      s.Counts[traffic.Failed],
 		Slow:        s.Slow,
+		OverQuota:   s.OverQuota,
 		BytesIn:     s.BytesIn,
 		BytesOut:    s.BytesOut,
 		P50MS:       milliseconds(s.Quantile(0.5)),

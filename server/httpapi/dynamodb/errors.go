@@ -42,6 +42,7 @@ const (
 	duplicateItem   = "DuplicateItemException"
 	resourceInUse   = "ResourceInUseException"
 	throttlingError = "ThrottlingException"
+	quotaExceeded   = "QuotaExceededException"
 	internalError   = "InternalServerError"
 )
 
@@ -119,7 +120,7 @@ func errorOf(p *problem.Problem) *apiError {
 	case mayBeApplied, k == problem.KindForgotten, k == problem.KindAttemptRefused:
 		code, status = internalError, http.StatusInternalServerError
 	case k == problem.KindOverQuota, k == problem.KindDiskFull:
-		code, status = "QuotaExceededException", problem.KindOverQuota.Status
+		code, status = quotaExceeded, problem.KindOverQuota.Status
 	case k == problem.KindOverloaded, k == problem.KindContended:
 		code = throttlingError
 	case status >= http.StatusInternalServerError:
