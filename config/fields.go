@@ -115,12 +115,15 @@ var fields = []field{
 			"are members. Not needed once the node is a member.")),
 	bind("bootstrap", "false", boolean(), func(c *Config) *bool { return &c.Bootstrap },
 		"Whether to create a new cluster if join is empty and the data directory does not belong to a cluster. "+
-			"Required unless rpc is on loopback, because an empty directory may be the result of a lost disk."),
+			"Cannot be combined with join. Without join, it is required unless rpc is on loopback, because an "+
+			"empty directory may be the result of a lost disk."),
 	bind("replace", "", label(true), func(c *Config) *string { return &c.Replace },
-		"Name or ID of a dead member that this node replaces when it joins. Only used on the first start."),
+		"Name or ID of a dead member that this node replaces when it joins. Requires join, and is only used on "+
+			"the first start."),
 	bind("zone", "", label(true), func(c *Config) *string { return &c.Zone },
 		"Failure domain of this node. The replicas of a key are placed in different zones if there are enough zones. "+
-			"If it is not set, a member keeps its zone, and a replacement inherits the zone of the dead member."),
+			"If it is not set, a member keeps its zone, and a replacement inherits the zone of the dead member. "+
+			"Other new nodes must set it if all members have zones, and those differ."),
 	bind("weight", "100", number[uint32](1, 10000), func(c *Config) *uint32 { return &c.Weight },
 		"This node's share of the data relative to other nodes. "+
 			"A node with weight 200 stores twice as much as a node with weight 100. "+
@@ -149,7 +152,8 @@ var fields = []field{
 			"and have full access unless security is require. Use the same list on all nodes.")),
 	repeatable(bind("host_names", "", hostNames(), func(c *Config) *[]string { return &c.HostNames },
 		"DNS names that plain HTTP requests may use, besides advertise_http, IP addresses and names without a dot. "+
-			"Other names are rejected if this is set, or if the node listens only on loopback.")),
+			"Unless security is require, other names are rejected if this is set, or if the node listens only on "+
+			"loopback.")),
 	bind("insecure", "false", boolean(), func(c *Config) *bool { return &c.Insecure },
 		"Whether the node may listen on non-loopback addresses when security is not require. "+
 			"Anyone who can connect to it can then read and modify all data."),
@@ -176,9 +180,10 @@ var fields = []field{
 		func(c *Config) *time.Duration { return &c.DurabilityInterval },
 		"Maximum time between log syncs when durability is interval."),
 	bind("max_value_bytes", "1MiB", size(1, 4*mib), func(c *Config) *int64 { return &c.MaxValueBytes },
-		"Maximum size of a value. Larger values are rejected with status 413."),
+		"Maximum size of a value, except in DynamoDB tables. Larger values are rejected with status 413."),
 	bind("max_siblings", "100", number[int](1, 1000), func(c *Config) *int { return &c.MaxSiblings },
-		"Maximum number of siblings per key. A put that would exceed it is rejected with status 409."),
+		"Maximum number of siblings per key. A put that would exceed it at the coordinating owner is rejected "+
+			"with status 409."),
 	withDerivedDefault(
 		bind("memory_limit", "", size(0, maxMemoryLimit), func(c *Config) *int64 { return &c.MemoryLimit },
 			"Memory limit of the process, or 0 for no limit. The defaults of cache_bytes, max_inflight, "+
@@ -192,7 +197,7 @@ var fields = []field{
 		"Whether to use transparent huge pages on Linux, which reduces the CPU time per request. "+
 			"Ignored if memory_limit or GOMEMLIMIT is in effect."),
 	bind("free_floor_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.FreeFloorBytes },
-		"Free disk space below which writes of new values are rejected with status 507. "+
+		"Free disk space below which new values are rejected with status 507, until a quarter more is free. "+
 			"Deletes are accepted until free space falls to a quarter of this value or 64MiB, whichever is less."),
 
 	bind("max_inflight", "1024", number[int](1, 65536), func(c *Config) *int { return &c.MaxInflight },
@@ -210,10 +215,10 @@ var fields = []field{
 			"wait for a key to change."),
 	bind("default_timeout", "5s", duration(time.Millisecond, time.Hour),
 		func(c *Config) *time.Duration { return &c.DefaultTimeout },
-		"Timeout for requests that do not specify one."),
+		"Timeout for requests that do not specify one, such as Redis and DynamoDB calls."),
 	bind("max_timeout", "1m", duration(time.Millisecond, time.Hour),
 		func(c *Config) *time.Duration { return &c.MaxTimeout },
-		"Maximum timeout that a request may specify."),
+		"Maximum timeout that a request may specify. An increment may specify at most 10s."),
 	bind("shutdown_grace", "10s", duration(0, time.Hour), func(c *Config) *time.Duration { return &c.ShutdownGrace },
 		"How long the node waits for running requests to finish during shutdown."),
 	bind("drain_delay", "0s", duration(0, time.Hour), func(c *Config) *time.Duration { return &c.DrainDelay },
@@ -272,7 +277,7 @@ var fields = []field{
 			"The scrub derives its read rate from it."),
 	bind("transfer_bytes_per_second", "64MiB", size(64*kib, 64*gib),
 		func(c *Config) *int64 { return &c.TransferBytesPerSecond },
-		"Rate limit for streaming in the partitions that this node acquires. While client requests are delayed, "+
+		"Rate limit for the partitions that this node receives or sends. While client requests are delayed, "+
 			"owners slow down to an eighth of this rate, or a tenth if they are overloaded."),
 	bind("tombstones_min_age", "1h", duration(0, 10*year),
 		func(c *Config) *time.Duration { return &c.TombstonesMinAge },
@@ -313,8 +318,8 @@ var fields = []field{
 		"Rate limit for the backups and restores that this node runs. While client requests are delayed, "+
 			"the limit falls to 3% of this value per CPU core, but at least 5% and at most 20%."),
 	bind("backup_every", "0s", duration(0, year), func(c *Config) *time.Duration { return &c.BackupEvery },
-		"Interval between scheduled backups of the cluster. They are written to the first of backup_targets, "+
-			"which all nodes must share. 0s disables scheduled backups."),
+		"Interval between scheduled backups of the cluster, at least 10s. They are written to the first of "+
+			"backup_targets, which all nodes must share. 0s disables scheduled backups."),
 	bind("backup_keep", "7", number[int](1, 1000), func(c *Config) *int { return &c.BackupKeep },
 		"Number of most recent scheduled backups to keep."),
 	bind("backup_keep_for", "0s", duration(0, 10*year), func(c *Config) *time.Duration { return &c.BackupKeepFor },
@@ -322,7 +327,7 @@ var fields = []field{
 	withDerivedDefault(
 		bind("backup_max_age", "", duration(0, 10*year), func(c *Config) *time.Duration { return &c.BackupMaxAge },
 			"The BackupOverdue health finding is raised when the last complete backup is older than this. "+
-				"Requires backup_every."),
+				"Requires backup_every, and must exceed it."),
 		"twice backup_every",
 	),
 

@@ -36,7 +36,8 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		failures: auto.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_quorum_failures_total",
-			Help: "Requests that did not reach their quorum, by operation and reason.",
+			Help: "Requests that this node coordinated and that failed, except on a condition, by operation and " +
+				"reason.",
 		}, []string{"op", "reason"}),
 		hintsPlaced: counter("starling_hints_placed_total",
 			"Hints stored, on any node, for replicas that missed a write coordinated by this node."),
@@ -59,7 +60,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		repairsDropped: repairs.WithLabelValues("dropped"),
 	}
 
-	reasons := []string{"not_visible", "hints_full", "too_few_owners", "gone"}
+	reasons := []string{"not_visible", "hints_full", "over_quota", "too_few_owners", "gone"}
 	for r := peers.ResultOK + 1; r <= peers.ResultOther; r++ {
 		reasons = append(reasons, r.String())
 	}

@@ -62,7 +62,7 @@ var (
 	infoDesc = prometheus.NewDesc("starling_node_info",
 		"Always 1; the labels identify this node.", []string{"name", "id", "zone"}, nil)
 	readyDesc = prometheus.NewDesc("starling_node_ready",
-		"1 if the node has joined its cluster and is not stopping, as reported by /readyz.", nil, nil)
+		"1 while /readyz succeeds; see the setting readiness.", nil, nil)
 	stateDesc = prometheus.NewDesc("starling_node_state",
 		"1 for this node's current state in the cluster map, 0 for the other states.", []string{"state"}, nil)
 	clockDesc = prometheus.NewDesc("starling_clock_seconds",

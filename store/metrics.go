@@ -242,7 +242,7 @@ var metricList = []metric{
 	counter("hints_refused_total", "Hints rejected because a hint size limit was reached.", func(s sample) float64 {
 		return load(&s.store.hints.rejected)
 	}),
-	counter("hints_deleted_total", "Hints deleted after delivery.", func(s sample) float64 {
+	counter("hints_deleted_total", "Hints deleted after delivery or transfer.", func(s sample) float64 {
 		return load(&s.store.hints.deleted)
 	}),
 	gauge("hints", "Hints currently stored for other nodes.", func(s sample) float64 {
@@ -263,9 +263,10 @@ var metricList = []metric{
 		"Keys that may be purged or pruned, because all their values are deleted or have a TTL, "+
 			"their version vector is long, or they hold removed or expired state; -1 if unknown.",
 		func(s sample) float64 { return float64(s.purge.candidates) }),
-	gauge("hints_limit_bytes", "Maximum total size of hints. Above it, writes that need another hint are rejected.",
+	gauge("hints_limit_bytes", "Maximum total size of hints. Above it, hints are dropped, and a write fails only "+
+		"if its quorum needs the hint.",
 		func(s sample) float64 { return float64(s.store.opts.HintsMaxBytes) }),
-	gauge("block_cache_limit_bytes", "Memory limit of the block cache and the memtables together.",
+	gauge("block_cache_limit_bytes", "Memory limit of all caches and the memtables together (cache_bytes).",
 		func(s sample) float64 { return float64(s.store.opts.CacheBytes) }),
 	gauge("hash_cache_bytes", "Size of the hash cache. This memory is taken from the block cache.",
 		func(s sample) float64 { return float64(s.store.counts.hashCacheBytes.Load()) }),

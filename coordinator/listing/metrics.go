@@ -22,6 +22,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 			"Index entries that this node read, including removed entries that await compaction. "+
 				"Counts queries that any node coordinates."),
 		documentsRead: counter("starling_query_documents_read_total",
-			"Documents that the queries coordinated by this node read, including those that did not match."),
+			"Documents that this node read to coordinate queries or to count its own replicas, including those "+
+				"that did not match."),
 	}
 }

@@ -128,7 +128,8 @@ func (g *Guard) register(metrics prometheus.Registerer) {
 
 	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_access_age_seconds",
-		Help: "Time since this node last compared users and revocations with a majority of the members.",
+		Help: "Time since this node last compared users and revocations with a majority of the members, or with " +
+			"four others in a large cluster; 0 without security.",
 	}, func() float64 { return g.Age().Seconds() })
 }
 

@@ -43,7 +43,7 @@ func newMetrics(reg prometheus.Registerer, open *atomic.Int64) *metrics {
 	factory := promauto.With(reg)
 	commands := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_redis_commands_total",
-		Help: "Redis commands completed, by operation and result.",
+		Help: "Redis commands completed, by class (read, write, list or other) and result.",
 	}, []string{"op", "result"})
 
 	durations := factory.NewHistogramVec(prometheus.HistogramOpts{

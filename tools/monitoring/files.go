@@ -73,8 +73,8 @@ ones: queries of the series that end in _bucket, _sum and _count then silently r
 shipped rules and panels work either way. In your own queries, select both kinds as they do, or set
 ` + "`always_scrape_classic_histograms: true`" + `.
 
-Failure counters are exposed at 0 before their first increment, so that a short outage has a rate. A
-node exposes 20 series for each peer, and one for each finding about it, until the peer is removed.
+Most failure counters are exposed at 0 from the start, so that a short outage has a rate. A node
+exposes 20 series for each peer, and one for each finding about it, until the peer is removed.
 
 The names, labels and help texts are part of the interface. A name includes its unit, if it has one.
 [deploy/monitoring](../../deploy/monitoring/README.md) has rules, alerts and dashboards that use

@@ -45,7 +45,8 @@ func newBucketMetrics(isDeclared func(string) bool) bucketMetrics {
 		labeled:    map[string]*series{},
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_bucket_requests_total",
-			Help: "HTTP requests, batch operations and keys of Redis commands, for up to 32 declared buckets " +
+			Help: "HTTP requests, operations of batches and transactions, and keys of Redis and DynamoDB calls, " +
+				"for up to 32 declared buckets " +
 				"that are in use. All remaining buckets are counted as (other).",
 		}, labels),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{

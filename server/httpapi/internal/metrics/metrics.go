@@ -95,7 +95,8 @@ func New(congestion *throttle.Congestion) *Metrics {
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_http_requests_total",
 			Help: "HTTP requests served, by operation, requested consistency and status code. " +
-				"Calls that share a request count separately.",
+				"Calls that share a request count separately. DynamoDB calls have the equivalent status of the " +
+				"key API.",
 		}, []string{"op", "consistency", "code"}),
 		Overdue: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "starling_http_overdue_total",
@@ -107,7 +108,7 @@ func New(congestion *throttle.Congestion) *Metrics {
 		}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "starling_http_panics_total",
-			Help: "Requests whose handler panicked.",
+			Help: "HTTP requests and Redis commands whose handler panicked.",
 		}),
 		siblings: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:                            "starling_http_siblings_per_read",
@@ -143,7 +144,7 @@ func New(congestion *throttle.Congestion) *Metrics {
 	m.initFailureCounters()
 	rejected := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_http_refused_total",
-		Help: "Key requests and connections rejected because a limit was reached.",
+		Help: "Requests, Redis commands and HTTP connections rejected because a limit was reached.",
 	}, []string{"bound"})
 
 	for i, name := range limitNames {
@@ -170,7 +171,7 @@ func (m *Metrics) Register(reg prometheus.Registerer, admission *admit.Controlle
 	}
 
 	gauges := []prometheus.Collector{
-		gauge("starling_http_inflight_requests", "Key requests in progress.",
+		gauge("starling_http_inflight_requests", "Key requests in progress, including Redis commands.",
 			func() int64 { return admission.Stats().Requests }),
 		gauge("starling_http_queued_requests", "HTTP requests and Redis commands that are waiting for admission.",
 			func() int64 { return admission.Stats().Queued }),
@@ -190,7 +191,8 @@ func (m *Metrics) Register(reg prometheus.Registerer, admission *admit.Controlle
 		gauge("starling_http_connections", "Open connections.", func() int64 { return int64(open()) }),
 		limitGauge(
 			"starling_http_inflight_requests_limit",
-			"Maximum number of key requests in progress. Further requests are rejected.",
+			"Maximum number of key requests in progress. Further requests are rejected, except for a reserve of "+
+				"an eighth.",
 			int64(admission.MaxRequests()),
 		),
 		limitGauge(
@@ -201,7 +203,7 @@ func (m *Metrics) Register(reg prometheus.Registerer, admission *admit.Controlle
 		limitGauge(
 			"starling_http_connections_limit",
 			"Maximum number of open connections. At the limit, a new connection replaces the longest-idle one, "+
-				"or is rejected if none is idle.",
+				"or is rejected if none is idle or slow.",
 			int64(maxOpen),
 		),
 	}
