@@ -68,9 +68,16 @@ type Use struct {
 	IsCounting bool
 }
 
-// maxBookkeeping returns the limit on the bookkeeping of a bucket that may hold the given bytes. A
-// tiny value takes about three times its size, and leaves as large a tombstone.
-func maxBookkeeping(bytes int64) int64 { return max(8*min(bytes, math.MaxInt64/8), 32<<20) }
+// A tiny value takes about three times its size, and leaves as large a tombstone.
+const (
+	bookkeepingFactor   = 8
+	minBookkeepingBytes = 32 << 20
+)
+
+// maxBookkeeping returns the limit on the bookkeeping of a bucket that may hold the given bytes.
+func maxBookkeeping(bytes int64) int64 {
+	return max(bookkeepingFactor*min(bytes, math.MaxInt64/bookkeepingFactor), minBookkeepingBytes)
+}
 
 // Check returns an error that wraps [store.ErrOverQuota] if the bucket with the given stored name
 // has reached its quota, or [store.ErrTooMuchBookkeeping] if it has reached that limit.

@@ -103,6 +103,12 @@ func badCredential(m Method) *Rejection {
 	}
 }
 
+// These are the numbers of failed attempts that a burst may have. A pair is a user at one source.
+const (
+	triesPerPair         = 10
+	triesPerUserOrSource = 50
+)
+
 // RateLimitRetryDelay is how long a caller should wait after [ErrLimited].
 const RateLimitRetryDelay = 10 * time.Second
 
@@ -157,9 +163,9 @@ func newPasswordVerifier() *passwordVerifier {
 		hashing:  make(chan struct{}, maxHashing),
 		cacheKey: randomBytes(sha256.Size),
 		cache:    map[string]time.Time{},
-		byPair:   newLimiter(10, RateLimitRetryDelay),
-		bySource: newLimiter(50, time.Second),
-		byUser:   newLimiter(50, 2*time.Second),
+		byPair:   newLimiter(triesPerPair, RateLimitRetryDelay),
+		bySource: newLimiter(triesPerUserOrSource, time.Second),
+		byUser:   newLimiter(triesPerUserOrSource, 2*time.Second),
 	}
 }
 

@@ -51,6 +51,8 @@ var limitConstants = map[string][]string{
 	"Digits of a decimal sum":              {"store/datatype/jsontree MaxSumDigits"},
 	"Edits of a key that await a majority": {"store/datatype MaxNotes"},
 
+	"Map that a put can merge with concurrent changes": {"store/datatype MaxFingerprint"},
+
 	"Indexes of a bucket":                   {"store/index MaxIndexes", "store/index MaxSetBytes"},
 	"Fields of an index":                    {"store/index MaxFields"},
 	"Pointer to a field":                    {"store/document MaxPointerDepth", "store/document MaxPointerBytes"},
@@ -90,6 +92,10 @@ var limitConstants = map[string][]string{
 	"Declared and recently dropped buckets": {"store/bucket MaxRecords"},
 	"Links":                                 {"server/link MaxLinks", "store/bucket MaxSites"},
 	"Password":                              {"server/auth MinPassword", "server/auth MaxPassword"},
+	"Failed logins in a burst":              {"server/auth triesPerPair", "server/auth triesPerUserOrSource"},
+	"Tombstones, expired values and records of retries under a quota": {
+		"coordinator/quota bookkeepingFactor", "coordinator/quota minBookkeepingBytes",
+	},
 	"Users, grants, tokens and sessions": {
 		registry + "MaxRecords", registry + "maxGrants", registry + "maxSessions",
 	},
