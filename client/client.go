@@ -126,8 +126,9 @@ func FromEnv() (*Client, error) {
 }
 
 // Close ends the client's watches, feeds, waits for locks and background work. It cancels the
-// contexts of the leases that are still held, and waits up to 5 s for their holders to stop. A
-// lease is renewed until its holder calls [Lease.Unlock], even after Close has returned.
+// contexts of the leases that are still held, and waits up to 1 s for their holders to stop, and up
+// to 5 s in total for the releases. A lease is renewed until its holder calls [Lease.Unlock], even
+// after Close has returned.
 //
 // Other calls in progress continue, and later calls fail with [ErrClosed]. Each connection is
 // closed when it becomes idle, unless the caller supplied Options.HTTPClient. Close may be called

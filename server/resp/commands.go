@@ -260,10 +260,8 @@ const (
 // reason. Listing a command here lets the operator see its name; see [refusal]. Every command that
 // a standalone Redis 7.0 runs must be here or in commandTable, because an unknown name gets ERR.
 var unsupportedCommands = map[string]string{
-	noLocks: "hsetnx spop",
-	"functions are not implemented; use EVAL": "function fcall fcall_ro",
-	"concurrent changes of this kind cannot be merged; " +
-		"use SET or INCRBY": "append setrange setbit bitfield incrbyfloat hincrbyfloat",
+	"functions are not implemented; use EVAL":  "function fcall fcall_ro",
+	"it is not implemented; use SET or INCRBY": "append setrange setbit bitfield incrbyfloat hincrbyfloat",
 	"nodes do not pass messages between clients": "publish spublish " +
 		"subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe pubsub",
 	noAdministration: "config acl command debug monitor slowlog latency memory save bgsave shutdown replicaof " +
@@ -276,9 +274,8 @@ var unsupportedCommands = map[string]string{
 	tooRecent: "hexpire hpexpire httl hgetex hsetex hgetdel delex delifeq msetex increx",
 	notImplemented: "getbit bitcount bitpos bitop pfadd pfcount pfmerge sinter sunion sdiff srandmember hrandfield " +
 		"bitfield_ro lcs lolwut sintercard substr dump restore restore-asking object sort sort_ro randomkey wait reset " +
-		"copy move swapdb smove sinterstore sunionstore sdiffstore",
-	"lists, streams and queues require a total order of changes, " +
-		"and replicas accept writes independently": "lpush rpush lpushx rpushx " +
+		"copy move swapdb smove sinterstore sunionstore sdiffstore hsetnx spop",
+	"lists, streams and queues are not implemented": "lpush rpush lpushx rpushx " +
 		"lpop rpop lmpop llen lrange lindex linsert lpos lrem lset ltrim lmove rpoplpush blpop brpop " +
 		"blmpop blmove brpoplpush " +
 		"xadd xread xreadgroup xgroup xack xautoclaim xclaim xdel xinfo xlen xpending xrange xrevrange " +

@@ -1,6 +1,7 @@
 package datatype
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -264,12 +265,15 @@ func rejectOperations(pointer string, v jsontree.Value) error {
 }
 
 func parsePatch(body []byte, m Mode) (p mapPatch, err error) {
-	v, err := jsontree.Parse(body, MaxMapDepth+1)
+	maxDepth := MaxMapDepth
+	if bytes.HasPrefix(bytes.TrimSpace(body), []byte("[")) {
+		maxDepth++ // The list of operations is not a level of the document.
+	}
+
+	v, err := jsontree.Parse(body, maxDepth)
 	switch {
 	case err != nil:
 		return p, modeMismatchf("%w", err)
-	case v.Kind == jsontree.Object && v.Depth() > MaxMapDepth:
-		return p, modeMismatchf("the text is nested more than %d levels deep", MaxMapDepth)
 	case v.Kind == jsontree.Object:
 		return mapPatch{merge: &v}, cmp.Or(checkPaths("", v), rejectOperations("", v))
 	case v.Kind != jsontree.Array:

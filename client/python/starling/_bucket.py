@@ -234,9 +234,8 @@ class AsyncBucket:
         A counter may not yet include increments at other nodes. Calls with the same `idempotency_key`
         count once within 30 minutes, although a busy counter may briefly include a late duplicate.
 
-        In a linearizable bucket, the count is exact, and `min` and `max` work as for `increment`. A later call
-        with the same `idempotency_key` is recognized only for the key's last 64 writes. `initial_ttl` and
-        `if_match` work as for `patch`.
+        In a linearizable bucket, the count is exact, and `min` and `max` work as for `increment`.
+        `initial_ttl` and `if_match` work as for `patch`.
         """
         response = await self._routes.write(
             Call(self._cluster),
@@ -266,8 +265,8 @@ class AsyncBucket:
 
         `edits` is an `Edit`, a list of them, or a dict of the fields to change, in which None removes a
         field. With `context`, removals apply only to what that context covers. Calls with the same
-        `idempotency_key` count once within 30 minutes, or in a linearizable bucket for the key's last 64
-        writes. There, a condition that is not met raises ConditionFailedError, and changes nothing.
+        `idempotency_key` count once within 30 minutes. In a linearizable bucket, a condition that is not
+        met raises ConditionFailedError, and changes nothing.
 
         Two options need a linearizable bucket. `if_match` is an ETag that the key must have, or "*" if the key
         must exist. `initial_ttl` replaces `ttl`, and applies only if the call creates the key.

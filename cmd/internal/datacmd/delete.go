@@ -26,8 +26,8 @@ func newDeleteCommand(a *cli.App) *cobra.Command {
 		Short: "Delete a key, or all keys with a prefix",
 		Long: `Delete a key. With --context, only the values covered by that context are deleted.
 Otherwise the key is first read at the given consistency, and the values found are
-deleted. A concurrent write survives the delete, except in an lww bucket, where
-the later operation wins. Deleting a key that does not exist is not an error.
+deleted. A concurrent write survives the delete, except in lww and redis buckets,
+where the later operation can win. Deleting an absent key is not an error.
 In a map or counter, only the concurrent edits survive: deleting a count of 10
 while another client adds 1 leaves 1. If a counter has had too many increments
 since --context was read, the delete fails. Subtract the amount read instead.

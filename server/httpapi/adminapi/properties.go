@@ -190,7 +190,7 @@ const multiBatch = "batch"
 func parseBucketMulti(value json.RawMessage) (bool, error) {
 	var mode string
 	if json.Unmarshal(value, &mode) != nil || mode != multiBatch {
-		return false, errors.New(`must be "batch", or null to refuse Redis transactions over several keys`)
+		return false, errors.New(`must be "batch", or null to require that Redis transactions are atomic`)
 	}
 	return true, nil
 }

@@ -80,10 +80,10 @@ var errorTable = []errorMapping{
 			"To replace them all, read the key and write one value with the context from that read.",
 		hideCause},
 	{object.ErrTooLarge, KindObjectSize,
-		"This value and the key's other siblings together exceed the size limit for a key, so nothing was written. " +
-			"Read the key and write one value with the context from that read. " +
+		"The key would exceed its size limit, so nothing was written. " +
+			"If it has siblings, read the key and write one value with the context from that read. " +
 			"If expired data has filled the key, bring back the members and links that are down.",
-		hideCause},
+		showCause},
 	{
 		datatype.ErrModeMismatch,
 		KindInvalidValue,
