@@ -67,7 +67,7 @@ func (n *Node) explainStoreError(err error) error {
 				"replace this node: "+
 				"start it with an empty --data-dir, --join with the address of another member, and --replace %s. "+
 				"If it has the only replica, accept the loss of its data with \"mv %s %s\", start it again, "+
-				"and restore a backup. Cause: %w",
+				"with --replace if there are other members, and restore a backup. Cause: %w",
 			cfg.DataDir, cfg.Name, words.ShellQuote(cfg.DataDir),
 			words.ShellQuote(filepath.Clean(cfg.DataDir)+".damaged"), err)
 	}

@@ -98,8 +98,9 @@ func newCACommand(a *cli.App, dir *string) *cobra.Command {
 		Long: `Create the CA and a certificate for "admin", the initial user of every cluster.
 
 You can replace the CA without downtime in three steps. After each step, copy the
-directories to all nodes and clients. Restart the clients once, after step 1; the
-nodes need no restart. Before step 3, wait three minutes for reconnections.
+directories to all nodes and clients. Restart the clients that read the files only at
+startup; the nodes need no restart. Before step 3, wait three minutes for
+reconnections.
 
   1. starling cert ca --rotate      trust both the old and the new CA
   2. starling cert node --renew ... and cert client --renew ..., for all of them

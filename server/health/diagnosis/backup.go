@@ -19,7 +19,7 @@ func (ev *evaluation) checkBackups() {
 		if r.LacksBackupKey {
 			ev.addFinding(backupKeyMissing, n.Name,
 				"%s refuses backups, because it has security but no usable backup_key_file.", n.Name).
-				withImpact("Data written since the last backup cannot be restored. Earlier backups still can.").
+				withImpact("Data written since the last backup cannot be restored.").
 				withStep("Set backup_key_file on every node, to a file with a key, or with the word none to choose "+
 					"unencrypted backups. Restart the nodes, and then run:", "starling backup create")
 		} else if r.BackupError != "" {

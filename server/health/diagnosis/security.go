@@ -72,7 +72,8 @@ func (ev *evaluation) checkCertificate(n *node, r *Report) {
 			withImpact(
 				"Clients cannot connect to the node at that address, and send their requests through other nodes.").
 			withStep(
-				"Renew the certificate for this machine, and copy the files to the node's certs_dir. "+
+				"Renew the certificate, adding any other hosts that it must keep, "+
+					"and copy the files to the node's certs_dir. "+
 					"If clients reach the node at another address, set advertise_http instead.",
 				"starling cert node --renew "+words.ShellQuote(n.Name+"="+r.UncertifiedHost))
 	}
