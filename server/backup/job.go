@@ -150,13 +150,14 @@ func (j *job) addNote(format string, args ...any) {
 // retry runs call, and retries it for up to retryTimeout while it fails with a transient storage or
 // member error.
 func (j *job) retry(ctx context.Context, call func() error) error {
-	began := time.Now()
+	began, isReported := time.Now(), false
 	for failures := 1; ; failures++ {
 		pause := retryBackoff.Delay(failures)
 		err := call()
 		transient := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) ||
 			errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
-		if pause == maxRetryDelay { // Only report errors that have persisted for several attempts.
+		// Only report errors that have persisted. One attempt at a silent target takes a minute.
+		if isReported = isReported || transient && time.Since(began) > maxRetryDelay; isReported {
 			j.update(func(s *admin.BackupJob) {
 				s.Error = ""
 				if transient {

@@ -63,7 +63,7 @@ func (r *restoreRun) lossCheck(v *inventory) func(object.Ref) bool {
 
 	return func(ref object.Ref) bool {
 		for _, h := range v.members {
-			if h.mayHaveLost(ref) {
+			if slices.Contains(h.LostPartitions, ref.Partition) || slices.Contains(h.LostKeys, ref) {
 				return true
 			}
 		}
@@ -72,25 +72,22 @@ func (r *restoreRun) lossCheck(v *inventory) func(object.Ref) bool {
 	}
 }
 
-func (h holdings) mayHaveLost(ref object.Ref) bool {
-	return slices.Contains(h.LostPartitions, ref.Partition) || slices.Contains(h.LostKeys, ref)
+// refusesLostKey reports whether this node has lost a key, whose row is o, and cannot write it
+// until the loss is accepted. A replica that may have lost a promise must not vote.
+func (s *Service) refusesLostKey(ref object.Ref, o object.Object) bool {
+	lost := s.opts.Replica.LostKeys()
+	return lost.Has(ref) && (o.Absent() && lost.IsSealed(ref.Partition) ||
+		s.opts.Replica.Properties(ref.Bucket).Mode.Type().NeedsConsensus())
 }
 
-// awaitsAcceptLoss reports whether the owners refuse all writes of a key until its loss is
-// accepted. stored is the merge of the key's replicas.
-func (i *inventory) awaitsAcceptLoss(ref object.Ref, mode datatype.Mode, stored object.Object) bool {
-	pl := i.view.Placement(int(ref.Partition))
-	if mode.Type().NeedsConsensus() {
-		canVote := func(id ring.NodeID) bool { return !slices.Contains(i.members[id].LostKeys, ref) }
-		if q := i.view.ConsensusQuorum(pl); q.InDoubt || !q.Progress(canVote, 0).IsMet() {
-			return true
-		}
+// awaitsAcceptLoss reports whether no quorum can write a key until its loss is accepted.
+func (i *inventory) awaitsAcceptLoss(ref object.Ref, mode datatype.Mode, refusedBy []ring.NodeID) bool {
+	if mode.Type().NeedsConsensus() && i.view.MayHaveLostWrites(int(ref.Partition)) {
+		return true
 	}
 
-	return stored.Absent() && slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool {
-		h := i.members[id]
-		return slices.Contains(h.Sealed, ref.Partition) && h.mayHaveLost(ref)
-	})
+	canWrite := func(id ring.NodeID) bool { return !slices.Contains(refusedBy, id) }
+	return len(refusedBy) > 0 && !i.view.Placement(int(ref.Partition)).MajorityWrite().Progress(canWrite, 0).IsMet()
 }
 
 // noteBlockedKeys counts and names the keys that await accept-loss.

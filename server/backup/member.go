@@ -54,9 +54,6 @@ func (s *Service) handleInventory(ctx context.Context, q inventoryRequest) (h ho
 		if pl := v.Placement(int(p)); s.mayHaveKeys(rows, pl) && (q.Snapshot != 0 || s.hasPartition(pl)) {
 			h.Rows = append(h.Rows, p)
 		}
-		if s.opts.Replica.LostKeys().IsSealed(p) {
-			h.Sealed = append(h.Sealed, p)
-		}
 	}
 
 	h.LostKeys, h.LostPartitions = s.lostKeys()
@@ -207,7 +204,10 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 		return nil
 	})
 
-	for i := range page.Objects {
+	for i, o := range page.Objects {
+		if !q.Hints && s.refusesLostKey(q.Refs[i], o) {
+			page.Refused = append(page.Refused, uint32(i))
+		}
 		if !s.opts.Replica.IsDurable(q.Refs[i]) {
 			page.Unsynced = append(page.Unsynced, uint32(i))
 		}

@@ -81,9 +81,6 @@ type holdings struct {
 	// partitions in which it may have lost other keys.
 	LostKeys       []object.Ref
 	LostPartitions []uint32
-	// Sealed lists the partitions in which the member refuses to write its lost keys; see
-	// [store.LostKeys.IsSealed]. The previous release leaves it empty.
-	Sealed []uint32
 }
 
 // keysRequest requests the keys of the Merkle leaves, starting at FirstLeaf, whose sums differ from
@@ -146,6 +143,9 @@ type readPage struct {
 	Pressure int
 	// Unsynced holds the indexes of the objects that may not be on disk yet, in ascending order.
 	Unsynced []uint32
+	// Refused holds the indexes of the lost keys that the member cannot write until their loss is
+	// accepted, in ascending order. The previous release leaves it empty.
+	Refused []uint32
 }
 
 // writeRequest makes a member durably merge objects into its store.
@@ -183,7 +183,6 @@ func codeHoldings(c *codec.Codec, h *holdings) {
 	codec.Packed(c, 2, &h.Rows, ring.MaxPartitions)
 	codec.List(c, 3, &h.LostKeys, batchKeys, (*codec.Codec).Ref)
 	codec.Packed(c, 4, &h.LostPartitions, ring.MaxPartitions)
-	codec.Packed(c, 5, &h.Sealed, ring.MaxPartitions)
 }
 
 func codeKeysRequest(c *codec.Codec, q *keysRequest) {
@@ -247,6 +246,7 @@ func codeReadPage(c *codec.Codec, p *readPage) {
 	codec.List(c, 1, &p.Objects, batchKeys, func(c *codec.Codec, o *object.Object) { c.Object(1, o) })
 	codec.Count(c, 2, &p.Pressure, fullPressure)
 	codec.Packed(c, 3, &p.Unsynced, batchKeys)
+	codec.Packed(c, 4, &p.Refused, batchKeys)
 }
 
 func checkRead(q readRequest, p readPage) error {

@@ -26,7 +26,6 @@ func messages() []rpctest.Message {
 				Rows:           []uint32{0, 2},
 				LostKeys:       []object.Ref{ref},
 				LostPartitions: []uint32{3},
-				Sealed:         []uint32{3},
 			},
 			inventoryMethod.Reply,
 		),
@@ -62,7 +61,8 @@ func messages() []rpctest.Message {
 			readMethod.Request,
 		),
 		rpctest.Of("read-reply",
-			readPage{Objects: []object.Object{o, {}}, Pressure: 4, Unsynced: []uint32{1}}, readMethod.Reply),
+			readPage{Objects: []object.Object{o, {}}, Pressure: 4, Unsynced: []uint32{1}, Refused: []uint32{1}},
+			readMethod.Reply),
 		rpctest.Of(
 			"write-request",
 			writeRequest{Partitions: []ring.PartitionVersion{claim}, Entries: []object.Entry{{Ref: ref, Object: o}}},

@@ -229,6 +229,8 @@ type readResult struct {
 	objects []object.Object
 	// unconfirmed marks the keys whose replicas store different objects, or have not synced them.
 	unconfirmed []bool
+	// refusedBy lists, by index, the replicas that cannot write a key; see [readPage.Refused].
+	refusedBy map[int][]ring.NodeID
 	// The caller must wait for the rate limiter outside the step, or the placement hash could
 	// become stale. bulk counts the bytes after the first bulkThreshold bytes of each object.
 	traffic
@@ -253,6 +255,7 @@ func (c *cluster) read(
 	}
 
 	r = readResult{objects: make([]object.Object, len(refs)), unconfirmed: make([]bool, len(refs))}
+	r.refusedBy = map[int][]ring.NodeID{}
 	seen := make([]bool, len(refs))
 	n := len(refs)
 	for _, round := range readRounds {
@@ -296,6 +299,9 @@ func (c *cluster) read(
 					_, unsynced := slices.BinarySearch(page.Unsynced, uint32(k))
 					r.unconfirmed[i] = r.unconfirmed[i] || unsynced && !o.Absent() || seen[i] && !o.Equal(r.objects[i])
 					seen[i] = true
+					if _, isRefused := slices.BinarySearch(page.Refused, uint32(k)); isRefused {
+						r.refusedBy[i] = append(r.refusedBy[i], ids[from])
+					}
 				}
 				// The merge cannot fail, because the vector in the request came from r.objects[i].
 				r.objects[i], _ = object.MergeOmitted(r.objects[i], o, r.objects[i].Vector)

@@ -255,14 +255,22 @@ func (r *restoreRun) restoreBatch(
 		if isBlank(keys[i].dest.Properties.Mode, stored) && !keys[i].dest.restorer.Origin.IsForeign() {
 			keys[i].mayBeLost = mayBeLost(refs[i])
 		}
-		if mode := keys[i].dest.Properties.Mode; v.awaitsAcceptLoss(refs[i], mode, stored) {
-			want := datatype.Read(mode, keys[i].object, r.restorer.NowMS)
-			if r.decide(keys[i], want, datatype.Read(mode, stored, r.restorer.NowMS), true) != ignored {
-				outcomes[i] = max(outcomes[i], blocked)
+
+		// Only the latest attempt decides whether a key is blocked. An earlier one may have counted
+		// a write that the owners then refused.
+		mode, now := keys[i].dest.Properties.Mode, r.restorer.NowMS
+		if outcomes[i] == blocked {
+			outcomes[i] = ignored
+		}
+		if v.awaitsAcceptLoss(refs[i], mode, present.refusedBy[i]) {
+			want, have := datatype.Read(mode, keys[i].object, now), datatype.Read(mode, stored, now)
+			if r.decide(keys[i], want, have, true) != ignored {
+				outcomes[i] = blocked
 			}
 			continue
 		}
-		if keys[i].dest.Properties.Mode == datatype.Linearizable && !r.request.DryRun {
+
+		if mode == datatype.Linearizable && !r.request.DryRun {
 			registers = append(registers, i)
 			continue
 		}

@@ -433,7 +433,8 @@ func runJob(ctx context.Context, a *cli.App, target string, r admin.BackupReques
 	last, began, lastProgress := *started, time.Now(), time.Now()
 	job, err := c.AwaitBackupJob(waiting, last, func(j admin.BackupJob) {
 		// A job may take hours, so --timeout limits only the time for which it is stuck.
-		if j.Error == "" || j.Done != last.Done {
+		isWaiting := j.State == admin.JobRunning && j.Error != ""
+		if !isWaiting || j.Done != last.Done || j.Unrestored() != last.Unrestored() {
 			lastProgress = time.Now()
 		} else if a.Timeout > 0 && time.Since(lastProgress) > a.Timeout {
 			stopWaiting(errStuck)
@@ -443,7 +444,7 @@ func runJob(ctx context.Context, a *cli.App, target string, r admin.BackupReques
 			bar.Clear()
 			a.Note("The job was interrupted on %s and has resumed on %s.", last.Node, j.Node)
 			began = time.Now()
-		} else if j.State == admin.JobRunning && j.Error != "" && last.Error == "" {
+		} else if isWaiting && last.Error == "" {
 			bar.Clear()
 			a.Note("Waiting: %s", j.Error)
 		}
