@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -118,29 +117,6 @@ func TestLinkVerifyNamesTheDisconnectedSite(t *testing.T) {
 	notes, _, _ := strings.Cut(got.err, "starling: ")
 	if strings.Count(notes, "Waiting for site") != 1 || !strings.Contains(notes, "site north") ||
 		!strings.Contains(notes, "--site") || strings.Count(got.err, "--site") != 1 {
-		t.Errorf("got %+v", got)
-	}
-}
-
-func TestLinkVerifyDoesNotWaitForASilentSite(t *testing.T) {
-	f := newFakeNode(t)
-	f.docs["/v1/links"] = func(*http.Request) any {
-		return admin.LinksDocument{Links: []admin.Link{{Bucket: "carts", Site: "north", State: admin.LinkDisconnected}}}
-	}
-
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/v1/links/carts/verify" {
-			f.ServeHTTP(w, r)
-			return
-		}
-
-		_, _ = io.Copy(io.Discard, r.Body) // The server notices a closed connection only after the body.
-		<-r.Context().Done()
-	}))
-	defer node.Close()
-
-	got := newCLI(t, node.URL).run("link", "verify", "carts", "--timeout", "30s")
-	if !strings.Contains(got.err, "site north is disconnected") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -29,6 +29,9 @@ const (
 	catchUpTimeout, recheckInterval = 20 * time.Second, 250 * time.Millisecond
 	// maxClockDifference is how far the other site's clock may be ahead without a false result.
 	maxClockDifference = 2 * time.Second
+	// probeTimeout is how long a step waits for a site that is known to be disconnected. The site
+	// may have just returned, because the state of a link changes only after some seconds.
+	probeTimeout = 2 * time.Second
 	// maxVerifySteps limits the steps that a node performs at a time.
 	maxVerifySteps = 2
 	// maxStepAttempts is the number of times that CatchUp tries a step.
@@ -286,6 +289,15 @@ func (s *Service) findLacking(
 func (s *Service) scan(
 	ctx context.Context, r bucket.Record, site bucket.Site, cursor string,
 ) (v verifyStep, lacking []keyVersion, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	stopProbe := func() bool { return false }
+	if state := s.CheckConnected(r, site); state != nil {
+		silence := fmt.Errorf("%w, and the site did not respond within %v", state, probeTimeout)
+		stopProbe = time.AfterFunc(probeTimeout, func() { cancel(silence) }).Stop
+	}
+
 	var stream *response
 	var f changesFrame
 	err = s.tryEachURL(ctx, r, site, func(p *peer) (err error) {
@@ -301,7 +313,7 @@ func (s *Service) scan(
 		}
 		return err
 	})
-	if err != nil {
+	if stopProbe(); err != nil {
 		return v, nil, err
 	}
 	defer stream.close()

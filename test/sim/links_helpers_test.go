@@ -40,6 +40,8 @@ type site struct {
 	// bodies.
 	isDown    atomic.Bool
 	sentBytes atomic.Int64
+	// isSilent makes the proxy leave new requests unanswered.
+	isSilent atomic.Bool
 	// intercept, if set, is called with each complete response other than a feed, and returns the
 	// body to send.
 	intercept atomic.Pointer[func(op string, body []byte) []byte]
@@ -130,6 +132,10 @@ func (s *site) proxyTo(target *url.URL) http.Handler {
 		s.mu.Lock()
 		s.cancels = append(s.cancels, cancel)
 		s.mu.Unlock()
+		if s.isSilent.Load() {
+			_, _ = io.Copy(io.Discard, r.Body) // The server notices a closed connection only after the body.
+			<-ctx.Done()
+		}
 		if s.isDown.Load() {
 			cancel()
 		}

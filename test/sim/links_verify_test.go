@@ -178,3 +178,21 @@ func (s *site) verifyRequests(bucket string) []string {
 	first := must(s.admin.VerifyLink(s.t.Context(), bucket, "", ""))
 	return []string{`{}`, fmt.Sprintf(`{"cursor":%q}`, first.Cursor)}
 }
+
+// The node would otherwise wait for each address of the site in turn, until the call timed out.
+func TestVerifyOnlyProbesADisconnectedSite(t *testing.T) {
+	withSites(t, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		b.isSilent.Store(true)
+		setReachable(false, b)
+		a.awaitLink("b", admin.LinkDisconnected)
+
+		_, err := a.admin.VerifyLink(t.Context(), "b", "", "")
+		wantError(t, err, "disconnected, and the site did not respond within 2s")
+
+		// The link is still reported as disconnected.
+		b.isSilent.Store(false)
+		setReachable(true, b)
+		must(a.admin.VerifyLink(t.Context(), "b", "", ""))
+	})
+}

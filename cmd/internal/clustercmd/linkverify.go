@@ -21,10 +21,6 @@ const (
 	maxDifferences = 10_000
 	// slowStepInterval is how often "link verify" checks the links while a step is running.
 	slowStepInterval = time.Second
-	// maxDisconnectedChecks is the number of those checks in a row that may find a site
-	// disconnected. The node would wait for each address of a silent site in turn. A site that has
-	// just returned is still reported as disconnected, so the first check does not end the step.
-	maxDisconnectedChecks = 4
 	// compareOthersAdvice follows the report of a site that cannot be compared.
 	compareOthersAdvice = "To compare only the other sites, run the command with --site for each of them."
 )
@@ -38,7 +34,7 @@ func newLinkVerifyCommand(a *cli.App) *cobra.Command {
 the keys that differ. With --site, compare only with that site. The command changes
 nothing, and clients may keep writing to all sites. It fails if the link with a compared
 site is paused. If a site is disconnected, the command names it, and fails after a few
-seconds. In both cases, compare the other sites with --site, or run the command at a
+attempts. In both cases, compare the other sites with --site, or run the command at a
 site that reaches all others.
 
 If no key differs, each compared site has every write that a strict quorum of any of
@@ -80,18 +76,21 @@ func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.Li
 	bar := a.NewProgressBar()
 	defer bar.Clear()
 
-	needsAdvice, isReported := site == "", map[string]bool{}
-	report := func(l admin.Link) {
-		if isReported[l.SiteID] {
-			return
-		}
+	isReported, needsAdvice := map[string]bool{}, site == ""
+	reportDisconnected := func(ctx context.Context) {
+		links, _ := c.Links(ctx) // The step reports the failure of a node.
+		for _, l := range links {
+			if l.Bucket != bucket || !isSelected(l, site) || l.State != admin.LinkDisconnected || isReported[l.SiteID] {
+				continue
+			}
 
-		bar.Clear()
-		a.Note("Waiting for site %s, which is disconnected.", l.Site)
-		if needsAdvice {
-			a.Note(compareOthersAdvice)
+			bar.Clear()
+			a.Note("Waiting for site %s, which is disconnected.", l.Site)
+			if needsAdvice {
+				a.Note(compareOthersAdvice)
+			}
+			isReported[l.SiteID], needsAdvice = true, false
 		}
-		isReported[l.SiteID], needsAdvice = true, false
 	}
 
 	sum := &admin.LinkVerification{Differences: []admin.LinkDifference{}}
@@ -99,7 +98,10 @@ func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.Li
 		bar.Draw(fmt.Sprintf("%s, %s",
 			words.Count(sum.ComparedKeys, "comparison"), words.Count(len(sum.Differences), "difference")))
 
-		step, err := verifyStep(ctx, c, bucket, site, sum.Cursor, report)
+		stop := repeatUntilStopped(ctx, slowStepInterval, reportDisconnected)
+		step, err := c.VerifyLink(ctx, bucket, site, sum.Cursor)
+		stop()
+
 		if needsAdvice && isCausedByOneSite(err) {
 			return nil, cli.WithLine(err, compareOthersAdvice)
 		}
@@ -116,37 +118,22 @@ func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.Li
 	return sum, nil
 }
 
-// verifyStep runs one step of a verification. While the step is slow, it calls report for each
-// compared site that is disconnected, and fails if a site stays disconnected.
-func verifyStep(
-	ctx context.Context, c *admin.Client, bucket, site, cursor string, report func(admin.Link),
-) (*admin.LinkVerification, error) {
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
+// repeatUntilStopped calls fn in the background after each interval. The function stop cancels the
+// current call, and waits for it to return.
+func repeatUntilStopped(ctx context.Context, interval time.Duration, fn func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
 
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-
-	watcher.Go(func() {
-		checks := map[string]int{} // by site
-		for sleep.For(ctx, slowStepInterval) == nil {
-			links, _ := c.Links(ctx) // The step reports the failure of a node.
-			for _, l := range links {
-				switch {
-				case l.Bucket != bucket || !isSelected(l, site):
-				case l.State != admin.LinkDisconnected:
-					delete(checks, l.SiteID)
-				default:
-					report(l)
-					if checks[l.SiteID]++; checks[l.SiteID] > maxDisconnectedChecks {
-						cancel(fmt.Errorf(`site %s is disconnected: run "starling doctor" for the cause`, l.Site))
-					}
-				}
-			}
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		for sleep.For(ctx, interval) == nil {
+			fn(ctx)
 		}
 	})
 
-	return c.VerifyLink(ctx, bucket, site, cursor)
+	return func() {
+		cancel()
+		calls.Wait()
+	}
 }
 
 // isCausedByOneSite reports whether a step has failed because a site is unavailable or paused.
