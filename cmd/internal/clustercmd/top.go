@@ -46,7 +46,7 @@ last minute:
   IN, OUT   the bytes received and sent, without headers
   P50, P99  percentiles of the latency, including the wait for admission
 
-A line above the tables names the buckets whose quota has refused writes.
+A line above the tables counts the writes that a quota has refused, by bucket.
 
 Buckets and users are ordered by load, and keys by requests. Among many names the
 figures may be slightly too low, and only the keys that stand out are listed.

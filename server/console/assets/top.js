@@ -100,7 +100,7 @@ export function mount(view) {
       error && `The figures could not be updated: ${error.message}`,
       doc?.missing.length > 0 && `Requests to ${formatList(doc.missing)} are not included: no response.`,
       ...(doc?.users ?? []).filter((r) => r.slow > 0).map((r) => `Slow clients hold ${formatCount(r.slow, 'request', 'requests')} of ${r.user ?? '(anonymous)'}.`),
-      ...(doc?.buckets ?? []).filter((r) => r.over_quota > 0).map((r) => `The quota refused ${formatCount(r.over_quota, 'write', 'writes')} to ${r.bucket}.`),
+      ...(doc?.buckets ?? []).filter((r) => r.over_quota > 0).map((r) => `A quota refused ${formatCount(r.over_quota, 'write', 'writes')} to ${r.bucket}.`),
     ].filter(Boolean);
 
     redraw(status, [summary, warnings], () => [h('p', null, summary), warnings.map((text) => h('p', { class: 'errors' }, text))]);

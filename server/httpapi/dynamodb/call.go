@@ -300,7 +300,7 @@ func (c *call) record(sent *apiError, bytesOut int, parent trace.Parent) {
 			Write:        c.isWrite,
 			Admitted:     c.Ticket.Kind(),
 			Failed:       hasFailed,
-			OverQuota:    sent.code() == quotaExceeded,
+			OverQuota:    sent.isOverQuota,
 			BytesIn:      c.BytesIn / n,
 			BytesOut:     bytesOut / n,
 			Duration:     elapsed / time.Duration(n),

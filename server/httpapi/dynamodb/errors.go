@@ -26,6 +26,8 @@ type apiError struct {
 	// have, by which the metrics tell a failure of the cluster from a mistake of the client.
 	status, counted int
 	isAudited       bool
+	// isOverQuota tells a quota from a full disk, which has the same type.
+	isOverQuota bool
 }
 
 // A reason describes one operation of a canceled transaction, or one failed statement of a batch.
@@ -42,7 +44,6 @@ const (
 	duplicateItem   = "DuplicateItemException"
 	resourceInUse   = "ResourceInUseException"
 	throttlingError = "ThrottlingException"
-	quotaExceeded   = "QuotaExceededException"
 	internalError   = "InternalServerError"
 )
 
@@ -120,7 +121,7 @@ func errorOf(p *problem.Problem) *apiError {
 	case mayBeApplied, k == problem.KindForgotten, k == problem.KindAttemptRefused:
 		code, status = internalError, http.StatusInternalServerError
 	case k == problem.KindOverQuota, k == problem.KindDiskFull:
-		code, status = quotaExceeded, problem.KindOverQuota.Status
+		code, status = "QuotaExceededException", problem.KindOverQuota.Status
 	case k == problem.KindOverloaded, k == problem.KindContended:
 		code = throttlingError
 	case status >= http.StatusInternalServerError:
@@ -128,6 +129,7 @@ func errorOf(p *problem.Problem) *apiError {
 	}
 
 	e := newError(code, "%s", p.Detail)
+	e.isOverQuota = p.Kind == problem.KindOverQuota
 	if e.counted, e.isAudited = status, p.Audited; code == internalError {
 		e.status = http.StatusInternalServerError
 	}
