@@ -210,7 +210,7 @@ var fields = []field{
 	bind("max_connections", "8192", number[int](1, 1<<20), func(c *Config) *int { return &c.MaxConnections },
 		"Maximum number of open client connections per protocol. "+
 			"If the file descriptor limit requires a lower value, the node logs it at startup. "+
-			"At the limit, a new connection replaces the connection that has been idle longest, "+
+			"At the limit, a new HTTP connection replaces the connection that has been idle longest, "+
 			"or is rejected with status 503 if none is idle or slow. Up to three quarters of this number of requests may "+
 			"wait for a key to change."),
 	bind("default_timeout", "5s", duration(time.Millisecond, time.Hour),
