@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -300,8 +301,15 @@ func (d *diagArchive) add(folder, name string, body []byte, err error) {
 		d.doc.Failed = append(d.doc.Failed, full+": "+cli.ErrorText(err))
 		return
 	}
+	if strings.HasSuffix(name, ".json") {
+		body = lostKeyNames.ReplaceAll(body, []byte("$1"))
+	}
 	d.writeLocked(full, body)
 }
+
+// lostKeyNames matches the sentence in which the finding KeysLost names keys, within a JSON string.
+// An archive is meant to be shared, so it must not have them.
+var lostKeyNames = regexp.MustCompile(`The lost keys include(?:[^"\\]|\\.)*(The log of )`)
 
 // addJSON writes doc as a JSON file at the top level of the archive.
 func (d *diagArchive) addJSON(name string, doc any, err error) {
